@@ -26,7 +26,7 @@ const RECORDED_STAGES: [Stage; 6] = [
 
 /// Clock reads per batch: header received, batch complete, appended, durable, acknowledged and
 /// delivered.
-const READINGS: usize = 6;
+const CLOCK_READS: usize = 6;
 
 fn stages(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("stages");
@@ -44,7 +44,7 @@ fn stages(criterion: &mut Criterion) {
     });
     group.bench_function("read the clock for a batch", |b| {
         b.iter(|| {
-            for _ in 0..READINGS {
+            for _ in 0..CLOCK_READS {
                 black_box(Instant::now());
             }
         });

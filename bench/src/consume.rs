@@ -12,7 +12,7 @@ use crate::mixed;
 use crate::options::{Kind, Load, StartFrom};
 use crate::progress::Goal;
 use crate::read::{self, Finish, Inspection};
-use crate::report::Measured;
+use crate::report::Measurements;
 use crate::target::Target;
 use crate::window::Window;
 
@@ -21,7 +21,7 @@ use crate::window::Window;
 ///
 /// # Errors
 /// The broker is unreachable or rejects the topic.
-pub async fn run(load: &Load) -> Result<Measured, BenchError> {
+pub async fn run(load: &Load) -> Result<Measurements, BenchError> {
     let mut target = Target::open(load).await?;
     let measured = match load.start(Kind::Consume) {
         StartFrom::Beginning => consume_prefilled(&mut target, load).await?,
@@ -35,11 +35,11 @@ pub async fn run(load: &Load) -> Result<Measured, BenchError> {
     Ok(close(target, measured).await)
 }
 
-async fn consume_prefilled(target: &mut Target, load: &Load) -> Result<Measured, BenchError> {
+async fn consume_prefilled(target: &mut Target, load: &Load) -> Result<Measurements, BenchError> {
     let topics = target.topics(load).await?;
     fill(target, &topics, load).await?;
     let ends = end_offsets(target, &topics).await?;
-    let assigned = read::assigned(&topics, load);
+    let assigned = read::assign_partitions(&topics, load);
     let total_records = assigned
         .iter()
         .map(|(partition_index, _)| ends[partition_index.0].0)

@@ -11,8 +11,8 @@ use crate::interrupt;
 use crate::measure::{ClientResults, Track};
 use crate::options::Load;
 use crate::pauses::PauseDetector;
-use crate::progress::{Goal, Live, Progress};
-use crate::report::Measured;
+use crate::progress::{Goal, LiveCounters, Progress};
+use crate::report::Measurements;
 use crate::stages::{Observation, Probe};
 use crate::target::{BenchTopics, Target};
 use crate::usage::{Meter, Metering, Usage};
@@ -34,14 +34,14 @@ pub(crate) struct RunContext {
     pub(crate) clock: Clock,
     pub(crate) window: Window,
     /// Live counters for the watchdog and the progress bar.
-    pub(crate) live: Arc<Live>,
+    pub(crate) live: Arc<LiveCounters>,
     /// Set when the run stops waiting for outstanding records.
     pub(crate) abandoned: watch::Receiver<bool>,
 }
 
 impl RunContext {
     /// Completes when the run stops waiting.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn until_abandoned(&self) {
         let mut abandoned = self.abandoned.clone();
         // The sender is dropped only when the run is over, which also ends the wait.
         let _ = abandoned.wait_for(|abandoned| *abandoned).await;
@@ -68,15 +68,15 @@ impl Run {
         probe: Probe,
     ) -> Self {
         let clock = Clock::start();
-        let live = Arc::new(Live::default());
+        let live = Arc::new(LiveCounters::default());
         let (sender, abandoned) = watch::channel(false);
         let watched = Arc::clone(&live);
-        interrupt::measures(true);
+        interrupt::set_measuring(true);
         let watchdog = tokio::spawn(async move {
             let expired = async {
                 match window.deadline() {
                     Some(deadline) => tokio::time::sleep_until(clock.at(deadline).into()).await,
-                    None => silence(&watched).await,
+                    None => wait_for_stall(&watched).await,
                 }
             };
             tokio::select! {
@@ -108,7 +108,7 @@ impl Run {
         self,
         mut results: ClientResults,
         select_track: fn(&ClientResults) -> &Track,
-    ) -> Measured {
+    ) -> Measurements {
         self.watchdog.abort();
         results.generator_pause = self.pauses.end().await;
         let ended = self.context.clock.now();
@@ -121,7 +121,7 @@ impl Run {
             Some(_) => None,
             None => self.observation.end().await,
         };
-        interrupt::measures(false);
+        interrupt::set_measuring(false);
         let is_broken = results.lost.broken_at.is_some();
         let mut wall = self.context.window.wall(select_track(&results).until);
         if interrupt::is_signalled() || is_broken && self.context.load.rate.is_none() {
@@ -136,8 +136,8 @@ impl Run {
             let last = results.acked.until.max(results.delivered.until);
             results.lost.last_answer_at = Some(last.as_secs_f64());
         }
-        Measured {
-            tally: results,
+        Measurements {
+            results,
             wall,
             usage,
             stages,
@@ -149,13 +149,13 @@ impl Run {
 }
 
 /// Completes when no record has been counted for `STALL_TIMEOUT`.
-async fn silence(live: &Live) {
-    let (mut seen, mut silent) = (live.records(), Duration::ZERO);
-    while silent < STALL_TIMEOUT {
+async fn wait_for_stall(live: &LiveCounters) {
+    let (mut seen, mut stalled_for) = (live.records(), Duration::ZERO);
+    while stalled_for < STALL_TIMEOUT {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = live.records();
-        silent = if now == seen {
-            silent + CHECK_INTERVAL
+        stalled_for = if now == seen {
+            stalled_for + CHECK_INTERVAL
         } else {
             Duration::ZERO
         };
@@ -163,7 +163,7 @@ async fn silence(live: &Live) {
     }
 }
 
-/// Waits for all clients and merges their tallies.
+/// Waits for all clients and merges their results.
 pub(crate) async fn join_clients(mut clients: JoinSet<ClientResults>) -> ClientResults {
     let mut sum = ClientResults::default();
     while let Some(results) = clients.join_next().await {
@@ -177,26 +177,26 @@ pub(crate) async fn join_clients(mut clients: JoinSet<ClientResults>) -> ClientR
 
 /// Deletes the run's topics. A failure is added to the report's errors, so that the report is still
 /// produced.
-pub(crate) async fn clean_up(target: &Target, topics: &BenchTopics, measured: &mut Measured) {
+pub(crate) async fn clean_up(target: &Target, topics: &BenchTopics, measured: &mut Measurements) {
     let deletion = target.delete(topics);
-    if measured.tally.lost.broken_at.is_some() {
+    if measured.results.lost.broken_at.is_some() {
         // One broker is gone, but others in its cluster may still respond.
         let _ = tokio::time::timeout(CLEANUP_TIMEOUT, deletion).await;
         return;
     }
     if let Err(error) = deletion.await {
-        measured.tally.error(error);
+        measured.results.error(error);
     }
 }
 
 /// Reads the brokers' settings and closes the target. A failure is added to the report's errors.
-pub(crate) async fn close(target: Target, mut measured: Measured) -> Measured {
+pub(crate) async fn close(target: Target, mut measured: Measurements) -> Measurements {
     // After an error, the request might only wait for its timeout.
-    if measured.tally.errors.is_empty() {
+    if measured.results.errors.is_empty() {
         measured.broker_settings = target.settings().await;
     }
     if let Err(error) = target.close().await {
-        measured.tally.error(error);
+        measured.results.error(error);
     }
     measured
 }

@@ -12,7 +12,7 @@ use crate::measure::ClientResults;
 use crate::options::{Load, StartFrom};
 use crate::produce::{self, Stamping};
 use crate::read::{self, Finish, Inspection};
-use crate::report::Measured;
+use crate::report::Measurements;
 use crate::target::{BenchTopics, Target};
 use crate::window::Window;
 
@@ -23,13 +23,13 @@ const END_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// The broker is unreachable or rejects the topic.
-pub async fn run(load: &Load) -> Result<Measured, BenchError> {
+pub async fn run(load: &Load) -> Result<Measurements, BenchError> {
     let target = Target::open(load).await?;
     let measured = run_on(&target, load).await?;
     Ok(close(target, measured).await)
 }
 
-pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, BenchError> {
+pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measurements, BenchError> {
     let topics = target.topics(load).await?;
     // The topics are empty, so the beginning is also the tail.
     let readers = read::open_all(target, &topics, load, StartFrom::Beginning).await?;
@@ -37,7 +37,7 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     let (meter, probe) = (target.meter(load)?, target.probe());
     let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
     let (sender, finish) = watch::channel(Finish::Open);
-    let consumers = read::start(readers, Inspection::at_stamps(load), &run.context, &finish);
+    let consumers = read::start(readers, Inspection::for_stamps(load), &run.context, &finish);
     let mut results = join_clients(produce::start(producers, &run.context)).await;
     let final_offsets = match stop_offsets(target, &topics, &results).await {
         Ok(ends) => Finish::At(Arc::new(ends)),
@@ -47,7 +47,7 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
         }
     };
     let unread = matches!(final_offsets, Finish::Now);
-    // Failed consumers have already exited; their tallies hold the error.
+    // Failed consumers have already exited; their results hold the error.
     let _ = sender.send(final_offsets);
     results.merge(&join_clients(consumers).await);
     if unread {
@@ -69,8 +69,8 @@ async fn stop_offsets(
         return Err(None);
     }
     let result = tokio::time::timeout(END_TIMEOUT, end_offsets(target, topics)).await;
-    let silent = BenchError::TimedOut("the end offsets were not listed");
-    result.unwrap_or(Err(silent)).map_err(Some)
+    let timeout_error = BenchError::TimedOut("the end offsets were not listed");
+    result.unwrap_or(Err(timeout_error)).map_err(Some)
 }
 
 /// Returns the end offset of each partition.
@@ -82,8 +82,8 @@ pub(crate) async fn end_offsets(
     topics: &BenchTopics,
 ) -> Result<Vec<Offset>, BenchError> {
     let mut ends = Vec::new();
-    for partition_index in topics.places() {
-        ends.push(target.end(topics, partition_index).await?);
+    for partition_index in topics.partition_indexes() {
+        ends.push(target.end_offset(topics, partition_index).await?);
     }
     Ok(ends)
 }
@@ -91,7 +91,7 @@ pub(crate) async fn end_offsets(
 /// Returns the number of acknowledged records that were not consumed, or 0 if partitions have more
 /// than one consumer.
 fn unconsumed_records(results: &ClientResults, load: &Load) -> u64 {
-    match load.consumers() <= load.places() {
+    match load.consumers() <= load.total_partitions() {
         true => results
             .acked
             .records

@@ -19,8 +19,8 @@ pub(crate) async fn fill(
     load: &Load,
 ) -> Result<(), BenchError> {
     let pool = Pool::new(load)?;
-    let bar = progress::filling(load.fill());
-    for partition_index in topics.places() {
+    let bar = progress::fill_bar(load.fill());
+    for partition_index in topics.partition_indexes() {
         let filler = Filler {
             target,
             topics,
@@ -61,19 +61,19 @@ impl Filler<'_> {
         let (mut sender, mut acks) = target
             .producer(topics, partition_index, role, load, AcksOption::All)
             .await?;
-        let (mut remaining, mut number, mut unanswered) =
+        let (mut remaining, mut number, mut in_flight) =
             (Remaining::for_partition(load, partition_index), 0, 0);
         while !remaining.is_zero() {
-            if unanswered == FILL_IN_FLIGHT {
+            if in_flight == FILL_IN_FLIGHT {
                 await_ack(&mut acks).await?;
-                unanswered -= 1;
+                in_flight -= 1;
             }
             let shape = shapes.of(number);
             sender.send(batches[shapes.index(number)].clone()).await?;
             remaining.take(shape.sizes.len() as u64, shape.bytes);
             bar.inc(shape.bytes);
             number += 1;
-            unanswered += 1;
+            in_flight += 1;
         }
         sender.finish().await;
         while await_ack(&mut acks).await? {}
@@ -99,7 +99,7 @@ enum Remaining {
 
 impl Remaining {
     fn for_partition(load: &Load, partition_index: PartitionIndex) -> Self {
-        let partitions = load.places() as u64;
+        let partitions = load.total_partitions() as u64;
         match load.count {
             Some(count) => {
                 let (per_partition, remainder) =

@@ -92,7 +92,7 @@ impl Flow {
     /// Records how late a scheduled batch is sent, with as many samples as its latency will have.
     pub fn record_send_delay(&mut self, batch: &ScheduledBatch, now: Duration) {
         let samples = group_by_schedule(batch)
-            .filter(|(due, ..)| self.window.counts(*due))
+            .filter(|(due, ..)| self.window.contains(*due))
             .count();
         if samples > 0 {
             self.results
@@ -119,7 +119,7 @@ impl Flow {
     }
 
     /// Handles a broken connection: all pending batches count as lost, with no latency recorded.
-    pub fn broken(&mut self, now: Duration, reason: impl fmt::Display) {
+    pub fn handle_broken_connection(&mut self, now: Duration, reason: impl fmt::Display) {
         self.results.error(reason);
         let at = now.as_secs_f64() - self.window.from.as_secs_f64();
         self.results.lost.broken_at.get_or_insert(at);
@@ -127,7 +127,7 @@ impl Flow {
     }
 
     /// Handles an interruption by the user: pending batches are discarded and do not count as lost.
-    pub fn interrupted(&mut self) {
+    pub fn handle_interrupt(&mut self) {
         self.lanes.iter_mut().for_each(VecDeque::clear);
         self.backlog.clear();
         self.in_flight = 0;
@@ -163,11 +163,11 @@ impl Flow {
     ) -> u64 {
         let (from, mut measured_records) = (self.window.from, 0);
         let track = &mut self.results.acked;
-        if self.window.counts(now) {
+        if self.window.contains(now) {
             track.arrived += u64::from(batch.records);
         }
         for (due, records, bytes) in group_by_schedule(batch) {
-            if self.window.counts(due) {
+            if self.window.contains(due) {
                 track.count(due - from, records, bytes, latency(due));
                 track.until = track.until.max(now.saturating_sub(from));
                 measured_records += records;
@@ -184,7 +184,7 @@ impl Flow {
         let unsent = waiting.into_iter().map(|batch| (false, batch));
         for (sent, batch) in sent.chain(unsent) {
             for (due, records, _) in group_by_schedule(&batch) {
-                if self.window.counts(due) {
+                if self.window.contains(due) {
                     record_loss(&mut self.results, due);
                     match sent {
                         true => self.results.lost.unanswered += records,
@@ -304,7 +304,7 @@ mod tests {
         (0..3).for_each(|number| flow.offer(scheduled_batch(number, 150)));
         flow.send_next().unwrap();
         flow.send_next().unwrap();
-        flow.broken(170 * MILLI, "gone");
+        flow.handle_broken_connection(170 * MILLI, "gone");
         let results = flow.into_results();
         assert_eq!((results.lost.unanswered, results.lost.unsent), (20, 10));
         assert!((results.lost.broken_at.unwrap() - 0.07).abs() < 1e-9);

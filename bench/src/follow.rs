@@ -106,8 +106,8 @@ impl Route {
 
     fn unacknowledged(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
         // No lock holder panics in the middle of an update, so poisoning can be ignored.
-        let unanswered = self.unacknowledged.lock();
-        unanswered.unwrap_or_else(PoisonError::into_inner)
+        let frames = self.unacknowledged.lock();
+        frames.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Switches to the current leader and resends the unacknowledged frames.
@@ -143,15 +143,15 @@ impl FollowingSender {
     pub(crate) async fn send(&mut self, frame: Bytes) -> Result<(), ClientError> {
         let route = &self.0;
         let mut stream = route.stream.lock().await;
-        let is_answered = route.acks != Acks::None;
-        if is_answered {
+        let expects_ack = route.acks != Acks::None;
+        if expects_ack {
             route.unacknowledged().push_back(frame.clone());
         }
         match stream.frames.send(frame).await {
             // The receiving half gets the same error and resends the frame to the new leader.
-            Err(error) if is_answered && has_moved(error.code()) => Ok(()),
+            Err(error) if expects_ack && has_moved(error.code()) => Ok(()),
             // Only the receiving half can tell a shutdown from a crash.
-            Err(ClientError::Disconnected { .. }) if is_answered => Ok(()),
+            Err(ClientError::Disconnected { .. }) if expects_ack => Ok(()),
             sent => sent,
         }
     }

@@ -13,7 +13,7 @@ use crate::BenchError;
 static SIGNAL_COUNT: LazyLock<watch::Sender<u32>> = LazyLock::new(|| watch::channel(0).0);
 
 /// Whether a measurement is in progress, so that its report should still be completed.
-static MEASURES: AtomicBool = AtomicBool::new(false);
+static IS_MEASURING: AtomicBool = AtomicBool::new(false);
 
 /// Waits for the first signal.
 pub(crate) async fn signalled() {
@@ -29,8 +29,8 @@ pub fn is_signalled() -> bool {
 }
 
 /// Marks the start or the end of a measurement.
-pub(crate) fn measures(now: bool) {
-    MEASURES.store(now, Ordering::Relaxed);
+pub(crate) fn set_measuring(is_measuring: bool) {
+    IS_MEASURING.store(is_measuring, Ordering::Relaxed);
 }
 
 /// Runs `work` unless a signal aborts it.
@@ -53,7 +53,7 @@ pub async fn unless_interrupted<T>(
             }
             let is_first = !is_signalled();
             SIGNAL_COUNT.send_modify(|signal_count| *signal_count += 1);
-            if !is_first || !MEASURES.load(Ordering::Relaxed) {
+            if !is_first || !IS_MEASURING.load(Ordering::Relaxed) {
                 return;
             }
             eprintln!(

@@ -39,7 +39,7 @@ fn main() -> ExitCode {
     let options = Options::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let (_, matches) = matches.subcommand().expect("the mode was parsed");
     warn_about_units(matches);
-    let done = match options.mode {
+    let result = match options.mode {
         Mode::Produce(load) => run(Kind::Produce, &load),
         Mode::Consume(load) => run(Kind::Consume, &load),
         Mode::E2e(load) => run(Kind::E2e, &load),
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
         Mode::Compare(options) => compare(&options),
         Mode::Sink(sink) => serve(sink),
     };
-    match done {
+    match result {
         Ok(code) => code,
         Err(error) => {
             eprintln!("millrace-bench: {error}");
@@ -111,7 +111,7 @@ fn repeat(kind: Kind, load: &Load, notes: &[String]) -> Result<ExitCode, BenchEr
         for _ in 0..load.repeat.map_or(1, u32::from) {
             let report = Report {
                 notes: notes.to_vec(),
-                ..within_limits(kind, load).await?
+                ..measure_with_limits(kind, load).await?
             };
             if output_report(load, &report)? != ExitCode::SUCCESS {
                 code = ExitCode::FAILURE;
@@ -166,7 +166,7 @@ fn run_worker(options: &WorkerOptions) -> Result<ExitCode, BenchError> {
 }
 
 /// Runs the load and, with `--limits`, measures the machine's limits before and after it.
-async fn within_limits(kind: Kind, load: &Load) -> Result<Report, BenchError> {
+async fn measure_with_limits(kind: Kind, load: &Load) -> Result<Report, BenchError> {
     let limits = PartialLimits::begin(kind, load).await?;
     let mut report = measure(kind, load).await?;
     if let Some(limits) = limits {

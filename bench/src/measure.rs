@@ -352,7 +352,7 @@ impl Lost {
     }
 }
 
-/// One client's results in the measurement window. Tallies can be merged.
+/// One client's results in the measurement window. Results can be merged.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClientResults {
     /// Records acknowledged.
@@ -443,8 +443,11 @@ mod tests {
             (1.0, 10_000_000),
         ] {
             let actual = latencies.quantile(quantile).as_nanos() as f64;
-            let off = (actual / f64::from(nanos) - 1.0).abs();
-            assert!(off < 0.001, "{quantile}: {actual} is not {nanos}");
+            let relative_error = (actual / f64::from(nanos) - 1.0).abs();
+            assert!(
+                relative_error < 0.001,
+                "{quantile}: {actual} is not {nanos}"
+            );
         }
     }
 

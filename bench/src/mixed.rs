@@ -13,7 +13,7 @@ use crate::measure::{ClientResults, Track};
 use crate::options::{Kind, Load, StartFrom};
 use crate::produce::{self, Stamping};
 use crate::read::{self, Finish, Inspection};
-use crate::report::Measured;
+use crate::report::Measurements;
 use crate::target::Target;
 use crate::window::Window;
 
@@ -21,13 +21,13 @@ use crate::window::Window;
 ///
 /// # Errors
 /// The broker is unreachable or rejects the topic.
-pub async fn run(load: &Load) -> Result<Measured, BenchError> {
+pub async fn run(load: &Load) -> Result<Measurements, BenchError> {
     let mut target = Target::open(load).await?;
     let measured = run_on(&mut target, load).await?;
     Ok(close(target, measured).await)
 }
 
-pub(crate) async fn run_on(target: &mut Target, load: &Load) -> Result<Measured, BenchError> {
+pub(crate) async fn run_on(target: &mut Target, load: &Load) -> Result<Measurements, BenchError> {
     run_clients(target, load, load.start(Kind::Mixed), |results| {
         &results.acked
     })
@@ -40,7 +40,7 @@ pub(crate) async fn run_clients(
     load: &Load,
     from: StartFrom,
     select_track: fn(&ClientResults) -> &Track,
-) -> Result<Measured, BenchError> {
+) -> Result<Measurements, BenchError> {
     let topics = target.topics(load).await?;
     if from == StartFrom::Beginning {
         fill(target, &topics, load).await?;
@@ -52,7 +52,7 @@ pub(crate) async fn run_clients(
     let (sender, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Inspection::Count, &run.context, &finish);
     let mut results = join_clients(produce::start(producers, &run.context)).await;
-    // Failed consumers have already exited; their tallies hold the error.
+    // Failed consumers have already exited; their results hold the error.
     let _ = sender.send(Finish::Now);
     results.merge(&join_clients(consumers).await);
     let mut measured = run.end(results, select_track).await;

@@ -471,7 +471,7 @@ impl Load {
 
     /// Returns the parent of the data directory if the broker is embedded.
     #[must_use]
-    pub fn own_directory(&self) -> Option<PathBuf> {
+    pub fn embedded_directory(&self) -> Option<PathBuf> {
         let is_embedded = self.kafka.is_none() && self.running_broker().is_none();
         is_embedded.then(|| self.data_dir.clone().unwrap_or_else(std::env::temp_dir))
     }
@@ -532,7 +532,7 @@ impl Load {
 
     /// Returns the total number of partitions.
     #[must_use]
-    pub fn places(&self) -> usize {
+    pub fn total_partitions(&self) -> usize {
         self.topics.get() as usize * self.partitions.get() as usize
     }
 
@@ -542,7 +542,7 @@ impl Load {
         let default = if self.application.is_used() {
             1
         } else {
-            self.places()
+            self.total_partitions()
         };
         self.consumers.map_or(default, NonZeroUsize::get)
     }

@@ -120,13 +120,13 @@ impl BatchSupply {
                     None => at_once(due),
                     Some(_) if shape.full => {
                         let last = self.next_record + u64::from(records) - 1;
-                        (due, schedule.apart(), schedule.due(last))
+                        (due, schedule.interval(), schedule.due(last))
                     }
-                    Some(linger) => (due, schedule.apart(), due + linger),
+                    Some(linger) => (due, schedule.interval(), due + linger),
                 }
             }
         };
-        if !self.window.open(due) || self.remaining == Some(0) {
+        if !self.window.is_before_end(due) || self.remaining == Some(0) {
             return None;
         }
         if let Some(remaining) = self.remaining.as_mut().filter(|_| self.window.from <= due) {
@@ -158,7 +158,7 @@ impl Iterator for BatchSupply {
 }
 
 impl Schedule {
-    fn apart(&self) -> Duration {
+    fn interval(&self) -> Duration {
         record_interval(self.rate, self.producers)
     }
 }
@@ -178,10 +178,10 @@ pub(crate) fn run(clock: Clock, mut schedules: Vec<(BatchSupply, flume::Sender<S
     }
     while let Some(Reverse((ready, producer))) = upcoming.pop() {
         sleep_until(clock, ready);
-        let (supply, parcels_of) = &mut schedules[producer];
+        let (supply, sender) = &mut schedules[producer];
         let is_closed = batches[producer]
             .take()
-            .is_none_or(|batch| parcels_of.send(batch).is_err());
+            .is_none_or(|batch| sender.send(batch).is_err());
         if is_closed {
             continue; // The producer has stopped.
         }
@@ -248,9 +248,12 @@ mod tests {
     #[test]
     fn lingering_records_are_scheduled_individually() {
         let line = "produce --rate 1000 --duration 100ms --warm-up 0s --linger 3ms --batch";
-        let cut = collect_batches(supply(&format!("{line} 10"), 0));
-        assert_eq!((cut[0].records, cut[0].ready_at), (4, 3 * MILLI));
-        assert_eq!((cut[1].due, cut[1].ready_at), (4 * MILLI, 7 * MILLI));
+        let partial = collect_batches(supply(&format!("{line} 10"), 0));
+        assert_eq!((partial[0].records, partial[0].ready_at), (4, 3 * MILLI));
+        assert_eq!(
+            (partial[1].due, partial[1].ready_at),
+            (4 * MILLI, 7 * MILLI)
+        );
         let full = collect_batches(supply(&format!("{line} 3"), 0));
         assert_eq!((full[0].records, full[0].ready_at), (3, 2 * MILLI));
         assert_eq!(full[1].interval, MILLI);

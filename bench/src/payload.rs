@@ -50,9 +50,9 @@ impl From<CompressionOption> for Compression {
     }
 }
 
-/// The wire form of a batch.
+/// The wire format of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum WireFormat {
     /// A native-protocol frame for this log.
     Frame(LogId),
     /// A bare record batch, as in the Kafka protocol.
@@ -116,7 +116,7 @@ impl Pool {
 
 /// Builds the batches of one producer for one partition.
 pub(crate) struct BatchFactory {
-    form: Form,
+    format: WireFormat,
     spec: BatchSpec,
     pool: Pool,
     /// Pool position of the next value.
@@ -126,13 +126,13 @@ pub(crate) struct BatchFactory {
 }
 
 impl BatchFactory {
-    pub(crate) fn new(form: Form, load: &Load, pool: Pool, seed: u64) -> Self {
+    pub(crate) fn new(format: WireFormat, load: &Load, pool: Pool, seed: u64) -> Self {
         let spec = BatchSpec {
             compression: load.compression.into(),
             ..BatchSpec::default()
         };
         Self {
-            form,
+            format,
             spec,
             at: fastrand::Rng::with_seed(seed).usize(..pool.0.len()),
             pool,
@@ -176,13 +176,13 @@ impl BatchFactory {
             self.builder
                 .append(None, Some(&self.value), no_headers, created)?;
         }
-        match self.form {
-            Form::Frame(log) => {
+        match self.format {
+            WireFormat::Frame(log) => {
                 let mut out = BytesMut::new();
                 self.builder.build_frame(log, &self.spec, &mut out)?;
                 Ok(out.freeze())
             }
-            Form::Bare => Ok(self.builder.build(&self.spec)?.into()),
+            WireFormat::Bare => Ok(self.builder.build(&self.spec)?.into()),
         }
     }
 
@@ -237,7 +237,7 @@ mod tests {
 
     fn factory_and_shapes(line: &str) -> (BatchFactory, Shapes) {
         let load = load(&line.split_ascii_whitespace().collect::<Vec<_>>());
-        let factory = BatchFactory::new(Form::Bare, &load, Pool::new(&load).unwrap(), 1);
+        let factory = BatchFactory::new(WireFormat::Bare, &load, Pool::new(&load).unwrap(), 1);
         (factory, Shapes::new(&load, 1))
     }
 

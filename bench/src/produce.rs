@@ -16,8 +16,8 @@ use crate::measure::ClientResults;
 use crate::options::{AcksOption, Load};
 use crate::pace::{self, BatchSupply, ScheduledBatch};
 use crate::payload::{BatchFactory, Pool};
-use crate::progress::{Goal, Live};
-use crate::report::Measured;
+use crate::progress::{Goal, LiveCounters};
+use crate::report::Measurements;
 use crate::shape::Shapes;
 use crate::target::{BenchTopics, ClientRole, Target};
 use crate::transport::{Acknowledgements, BatchSender};
@@ -27,13 +27,13 @@ use crate::window::{Clock, Window};
 ///
 /// # Errors
 /// The broker is unreachable or rejects the topic.
-pub async fn run(load: &Load) -> Result<Measured, BenchError> {
+pub async fn run(load: &Load) -> Result<Measurements, BenchError> {
     let target = Target::open(load).await?;
     let measured = run_on(&target, load).await?;
     Ok(close(target, measured).await)
 }
 
-pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, BenchError> {
+pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measurements, BenchError> {
     let topics = target.topics(load).await?;
     let producers = open(target, &topics, load, Stamping::Once).await?;
     let (meter, probe) = (target.meter(load)?, target.probe());
@@ -188,7 +188,7 @@ struct Shared {
     /// Notified when an in-flight slot becomes free.
     slot_freed: Notify,
     clock: Clock,
-    live: Arc<Live>,
+    live: Arc<LiveCounters>,
 }
 
 impl Shared {
@@ -201,12 +201,12 @@ impl Shared {
     fn release_slot(&self, measured_records: Option<u64>) -> Result<(), BenchError> {
         let measured_records = measured_records
             .ok_or_else(|| protocol_error("received an acknowledgement with no batch in flight"))?;
-        self.live.acked(measured_records);
+        self.live.add_acked(measured_records);
         self.slot_freed.notify_one();
         Ok(())
     }
 
-    async fn has_room(&self) {
+    async fn wait_for_slot(&self) {
         while !self.flow().has_room() {
             self.slot_freed.notified().await;
         }
@@ -233,7 +233,7 @@ impl Producer {
             live: Arc::clone(live),
         });
         let expects_acks = load.acks != AcksOption::None;
-        let late = match &source {
+        let open_loop = match &source {
             BatchSource::Due {
                 batches: scheduled,
                 schedule,
@@ -256,32 +256,32 @@ impl Producer {
             }
             outgoing.push((sender, batches));
         }
-        let sending = Sending {
+        let send_task = SendTask {
             source,
             lanes: outgoing,
             shapes: self.shapes,
             expects_acks,
         };
-        tasks.spawn(sending.run(Arc::clone(&shared)));
-        let ended = until_done(&mut tasks, &context).await;
+        tasks.spawn(send_task.run(Arc::clone(&shared)));
+        let outcome = until_done(&mut tasks, &context).await;
         tasks.shutdown().await;
         let mut flow = std::mem::replace(&mut *shared.flow(), Flow::new(window, 1, 1));
-        let late = late.map(|(scheduled, schedule)| {
+        let open_loop = open_loop.map(|(scheduled, schedule)| {
             scheduled.try_iter().for_each(|batch| flow.offer(batch));
             schedule
         });
-        match ended {
-            End::Done => {}
-            End::Abandoned if interrupt::is_signalled() => flow.interrupted(),
-            End::Abandoned => flow.abandon(clock.now()),
-            End::Broken(error) => {
+        match outcome {
+            ProducerOutcome::Done => {}
+            ProducerOutcome::Abandoned if interrupt::is_signalled() => flow.handle_interrupt(),
+            ProducerOutcome::Abandoned => flow.abandon(clock.now()),
+            ProducerOutcome::Broken(error) => {
                 // An open loop omits nothing, so the rest of the schedule also counts as lost.
-                if let Some(schedule) = late {
+                if let Some(schedule) = open_loop {
                     let offered = flow.offered();
                     let rest = schedule.skip_while(|batch| batch.number < offered);
                     rest.for_each(|batch| flow.offer(batch));
                 }
-                flow.broken(clock.now(), error);
+                flow.handle_broken_connection(clock.now(), error);
             }
         }
         flow.into_results()
@@ -289,7 +289,7 @@ impl Producer {
 }
 
 /// How a producer ended.
-enum End {
+enum ProducerOutcome {
     /// All scheduled batches were sent and acknowledged.
     Done,
     /// The run stopped waiting.
@@ -298,30 +298,33 @@ enum End {
     Broken(BenchError),
 }
 
-async fn until_done(tasks: &mut JoinSet<Result<(), BenchError>>, context: &RunContext) -> End {
+async fn until_done(
+    tasks: &mut JoinSet<Result<(), BenchError>>,
+    context: &RunContext,
+) -> ProducerOutcome {
     loop {
         let ended = tokio::select! {
             ended = tasks.join_next() => ended,
-            () = context.end() => return End::Abandoned,
+            () = context.until_abandoned() => return ProducerOutcome::Abandoned,
         };
         match ended {
-            None => return End::Done,
+            None => return ProducerOutcome::Done,
             Some(Ok(Ok(()))) => {}
-            Some(Ok(Err(error))) => return End::Broken(error),
-            Some(Err(error)) => return End::Broken(protocol_error(&error.to_string())),
+            Some(Ok(Err(error))) => return ProducerOutcome::Broken(error),
+            Some(Err(error)) => return ProducerOutcome::Broken(protocol_error(&error.to_string())),
         }
     }
 }
 
 /// The sending half of a producer.
-struct Sending {
+struct SendTask {
     source: BatchSource,
     lanes: Vec<(BatchSender, Batches)>,
     shapes: Arc<Shapes>,
     expects_acks: bool,
 }
 
-impl Sending {
+impl SendTask {
     async fn run(mut self, shared: Arc<Shared>) -> Result<(), BenchError> {
         while let Some(scheduled) = self.source.next(&shared).await {
             let (lane, scheduled) = self.next_sendable(scheduled, &shared).await;
@@ -352,9 +355,9 @@ impl Sending {
     ) -> (usize, ScheduledBatch) {
         shared.flow().offer(batch);
         loop {
-            shared.has_room().await;
-            if let Some(placed) = shared.flow().send_next() {
-                return placed;
+            shared.wait_for_slot().await;
+            if let Some(next) = shared.flow().send_next() {
+                return next;
             }
         }
     }
@@ -365,7 +368,7 @@ impl BatchSource {
         match self {
             Self::Due { batches, .. } => batches.recv_async().await.ok(),
             Self::OnDemand(supply) => {
-                shared.has_room().await;
+                shared.wait_for_slot().await;
                 supply.next_at(shared.clock.now())
             }
         }
@@ -383,7 +386,7 @@ async fn receive_responses(
             let (mut flow, now) = (shared.flow(), shared.clock.now());
             shared
                 .live
-                .waited(now.saturating_sub(flow.oldest_due(lane).unwrap_or(now)));
+                .record_latency(now.saturating_sub(flow.oldest_due(lane).unwrap_or(now)));
             flow.handle_response(lane, now, code)
         };
         shared.release_slot(measured_records)?;

@@ -10,11 +10,11 @@ use tokio::task::AbortHandle;
 use crate::window::{Clock, Window};
 
 /// The redraw interval.
-const DRAW: Duration = Duration::from_millis(250);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Records measured so far, across all clients.
 #[derive(Debug, Default)]
-pub(crate) struct Live {
+pub(crate) struct LiveCounters {
     acked: AtomicU64,
     delivered: AtomicU64,
     lag: AtomicU64,
@@ -22,16 +22,16 @@ pub(crate) struct Live {
     slowest_micros: AtomicU64,
 }
 
-impl Live {
-    pub(crate) fn acked(&self, records: u64) {
+impl LiveCounters {
+    pub(crate) fn add_acked(&self, records: u64) {
         self.acked.fetch_add(records, Ordering::Relaxed);
     }
 
-    pub(crate) fn delivered(&self, records: u64) {
+    pub(crate) fn add_delivered(&self, records: u64) {
         self.delivered.fetch_add(records, Ordering::Relaxed);
     }
 
-    pub(crate) fn waited(&self, latency: Duration) {
+    pub(crate) fn record_latency(&self, latency: Duration) {
         self.slowest_micros
             .fetch_max(latency.as_micros() as u64, Ordering::Relaxed);
     }
@@ -72,7 +72,7 @@ impl Progress {
         clock: Clock,
         window: Window,
         goal: Goal,
-        live: Arc<Live>,
+        live: Arc<LiveCounters>,
         interval: Duration,
     ) -> Self {
         let (total, unit) = match (goal, window.to) {
@@ -86,19 +86,19 @@ impl Progress {
                 .then(|| tokio::spawn(print_lines(clock, window, live, interval)).abort_handle());
             return Self { bar, draw_task };
         }
-        let drawn = bar.clone();
+        let task_bar = bar.clone();
         let draw_task = tokio::spawn(async move {
             let mut before = 0;
             loop {
-                tokio::time::sleep(DRAW).await;
+                tokio::time::sleep(REDRAW_INTERVAL).await;
                 let records = live.records();
-                let rate = (records - before) as f64 / DRAW.as_secs_f64();
+                let rate = (records - before) as f64 / REDRAW_INTERVAL.as_secs_f64();
                 before = records;
-                drawn.set_position(match unit {
+                task_bar.set_position(match unit {
                     Goal::Time => millis(clock.now()).min(total),
                     Goal::Records(_) => records.min(total),
                 });
-                drawn.set_message(match clock.now() < window.from {
+                task_bar.set_message(match clock.now() < window.from {
                     true => "warming up".to_owned(),
                     false => format!("{rate:.0} records/s"),
                 });
@@ -121,7 +121,7 @@ impl Drop for Progress {
 }
 
 /// Prints the rates of each interval.
-async fn print_lines(clock: Clock, window: Window, live: Arc<Live>, interval: Duration) {
+async fn print_lines(clock: Clock, window: Window, live: Arc<LiveCounters>, interval: Duration) {
     while clock.now() + interval < window.from {
         tokio::time::sleep(interval).await;
         eprintln!(
@@ -159,7 +159,7 @@ async fn print_lines(clock: Clock, window: Window, live: Arc<Live>, interval: Du
 }
 
 /// Returns a bar for filling the topics before the run, counted in bytes.
-pub(crate) fn filling(bytes: u64) -> ProgressBar {
+pub(crate) fn fill_bar(bytes: u64) -> ProgressBar {
     bar(
         bytes,
         "filling {bar:30} {bytes} of {total_bytes}  {binary_bytes_per_sec}",

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use crate::interrupt;
 use crate::options::{Bound, Kind, Load, Rate};
-use crate::report::{Measured, Report};
+use crate::report::{Measurements, Report};
 use crate::search::{Ramp, Search, Step};
 use crate::target::Target;
 use crate::{BenchError, e2e, mixed, produce};
@@ -28,7 +28,7 @@ pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchE
             rate: Some(Rate::Records(rate)),
             ..load.clone()
         };
-        let measured = once(&mut target, kind, &load).await?;
+        let measured = run_step(&mut target, kind, &load).await?;
         let report = Report::new(kind, &load, &measured);
         let step = step(rate.get(), bound, &measured, &report);
         print_step(bound, &step);
@@ -64,11 +64,11 @@ pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchE
 }
 
 /// Runs one step on a broker that outlives it.
-pub(crate) async fn once(
+pub(crate) async fn run_step(
     target: &mut Target,
     kind: Kind,
     load: &Load,
-) -> Result<Measured, BenchError> {
+) -> Result<Measurements, BenchError> {
     match kind {
         _ if load.application.is_used() => crate::application::run_on(target, kind, load).await,
         Kind::Produce => produce::run_on(target, load).await,
@@ -81,8 +81,8 @@ pub(crate) async fn once(
     }
 }
 
-fn step(rate: u32, bound: Bound, measured: &Measured, report: &Report) -> Step {
-    let results = &measured.tally;
+fn step(rate: u32, bound: Bound, measured: &Measurements, report: &Report) -> Step {
+    let results = &measured.results;
     let latencies = match report.mode {
         Kind::E2e => &results.delivered.latencies,
         _ => &results.acked.latencies,

@@ -14,7 +14,7 @@ use crate::measure::ClientResults;
 use crate::options::{Load, StartFrom};
 use crate::payload::stamp_of;
 use crate::target::{BenchTopics, ClientRole, PartitionIndex, Target};
-use crate::transport::{BatchReceiver, Received};
+use crate::transport::{BatchReceiver, ReceivedBatch};
 
 /// Where consumers stop.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ pub(crate) enum Inspection {
 
 impl Inspection {
     /// Returns the variant that reads the time stamps of this load.
-    pub(crate) fn at_stamps(load: &Load) -> Self {
+    pub(crate) fn for_stamps(load: &Load) -> Self {
         match load.linger {
             Some(_) => Self::Stamps,
             None => Self::Stamp,
@@ -56,7 +56,10 @@ pub(crate) struct Reader {
 }
 
 /// Assigns partitions to consumers: one each, or round-robin if there are fewer consumers.
-pub(crate) fn assigned(topics: &BenchTopics, load: &Load) -> Vec<(PartitionIndex, ClientRole)> {
+pub(crate) fn assign_partitions(
+    topics: &BenchTopics,
+    load: &Load,
+) -> Vec<(PartitionIndex, ClientRole)> {
     let consumers = load.consumers();
     let partitions_of = |index| {
         let partitions = topics.partitions_of(index, consumers).into_iter();
@@ -97,7 +100,7 @@ pub(crate) async fn open_all(
     from: StartFrom,
 ) -> Result<Vec<Reader>, BenchError> {
     let mut readers = Vec::new();
-    for (partition_index, role) in assigned(topics, load) {
+    for (partition_index, role) in assign_partitions(topics, load) {
         readers.push(open(target, topics, partition_index, role, load, from).await?);
     }
     Ok(readers)
@@ -131,7 +134,7 @@ impl Reader {
             scratch: Decompressor::new(),
         };
         // A reader at the tail learns its position only from the first batch.
-        let ended = context.end();
+        let ended = context.until_abandoned();
         tokio::pin!(ended);
         let mut position = (self.from == StartFrom::Beginning).then_some(Offset::ZERO);
         loop {
@@ -150,7 +153,7 @@ impl Reader {
                     Err(_) => return results, // The run was aborted.
                 },
                 () = &mut ended, if end.is_some() => {
-                    count_missing(&mut results, position, end);
+                    count_undelivered(&mut results, position, end);
                     return results;
                 }
             };
@@ -163,7 +166,7 @@ impl Reader {
                 }
                 Ok(None) => {
                     results.error("the broker ended a stream before all records were read");
-                    count_missing(&mut results, position, end);
+                    count_undelivered(&mut results, position, end);
                     return results;
                 }
                 Err(error) => {
@@ -171,7 +174,7 @@ impl Reader {
                         context.clock.now().as_secs_f64() - context.window.from.as_secs_f64();
                     results.lost.broken_at = Some(since);
                     results.error(error);
-                    count_missing(&mut results, position, end);
+                    count_undelivered(&mut results, position, end);
                     return results;
                 }
             }
@@ -180,7 +183,7 @@ impl Reader {
 }
 
 /// Counts the unread records before `end` as undelivered.
-fn count_missing(results: &mut ClientResults, position: Option<Offset>, end: Option<Offset>) {
+fn count_undelivered(results: &mut ClientResults, position: Option<Offset>, end: Option<Offset>) {
     if let Some(end) = end {
         let position = position.unwrap_or_default();
         results.lost.undelivered += end.0.saturating_sub(position.0);
@@ -194,14 +197,14 @@ struct Counter<'a> {
 }
 
 impl Counter<'_> {
-    fn count(&mut self, batch: Received, results: &mut ClientResults) -> Result<(), String> {
+    fn count(&mut self, batch: ReceivedBatch, results: &mut ClientResults) -> Result<(), String> {
         let now = self.context.clock.now();
         let records = batch.records();
         let size = self.context.load.record_size;
         let track = &mut results.delivered;
         let mut measured_records = 0;
         let mut count = |due: Duration, records, bytes, latency| {
-            if self.context.window.counts(due) {
+            if self.context.window.contains(due) {
                 let since = due - self.context.window.from;
                 track.count(since, records, bytes, latency);
                 track.until = track
@@ -245,7 +248,7 @@ impl Counter<'_> {
                 ControlFlow::Continue(())
             })?,
         }
-        self.context.live.delivered(measured_records);
+        self.context.live.add_delivered(measured_records);
         Ok(())
     }
 }

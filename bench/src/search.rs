@@ -25,7 +25,7 @@ pub struct Search {
     attempts: u32,
     steps: usize,
     highest_passed: Option<u32>,
-    failed: Option<u32>,
+    lowest_failed: Option<u32>,
 }
 
 impl Search {
@@ -37,20 +37,21 @@ impl Search {
             attempts: 0,
             steps: 0,
             highest_passed: None,
-            failed: None,
+            lowest_failed: None,
         }
     }
 
     /// Returns the next rate to try, or `None` when the search is over.
     #[must_use]
     pub fn next(&self) -> Option<NonZeroU32> {
-        let close = self
-            .highest_passed
-            .zip(self.failed)
-            .is_some_and(|(passed, failed)| {
-                f64::from(failed) <= f64::from(passed) * CONVERGENCE_FACTOR || failed - passed <= 1
-            });
-        let is_done = close || self.steps >= MAX_STEPS;
+        let has_converged =
+            self.highest_passed
+                .zip(self.lowest_failed)
+                .is_some_and(|(passed, failed)| {
+                    f64::from(failed) <= f64::from(passed) * CONVERGENCE_FACTOR
+                        || failed - passed <= 1
+                });
+        let is_done = has_converged || self.steps >= MAX_STEPS;
         NonZeroU32::new(self.rate).filter(|_| !is_done)
     }
 
@@ -61,25 +62,25 @@ impl Search {
     }
 
     /// Records the outcome for the rate from [`Self::next`].
-    pub fn record_outcome(&mut self, has_passed: bool) {
+    pub fn record_outcome(&mut self, passed: bool) {
         self.steps += 1;
         self.attempts += 1;
-        if !has_passed && self.attempts < MAX_ATTEMPTS {
+        if !passed && self.attempts < MAX_ATTEMPTS {
             return;
         }
         self.attempts = 0;
-        match has_passed {
+        match passed {
             true => self.highest_passed = Some(self.rate),
-            false => self.failed = Some(self.rate),
+            false => self.lowest_failed = Some(self.rate),
         }
-        self.rate = match (self.highest_passed, self.failed) {
-            (Some(has_passed), None) if has_passed == u32::MAX => 0,
-            (Some(has_passed), None) => has_passed.saturating_mul(2),
+        self.rate = match (self.highest_passed, self.lowest_failed) {
+            (Some(passed), None) if passed == u32::MAX => 0,
+            (Some(passed), None) => passed.saturating_mul(2),
             (None, Some(failed)) => failed / 2,
-            (Some(has_passed), Some(failed)) => {
-                let midpoint = (f64::from(has_passed) * f64::from(failed)).sqrt();
+            (Some(passed), Some(failed)) => {
+                let midpoint = (f64::from(passed) * f64::from(failed)).sqrt();
                 // The two rates differ by more than one here.
-                (midpoint.round() as u32).clamp(has_passed, failed)
+                (midpoint.round() as u32).clamp(passed, failed)
             }
             (None, None) => self.rate,
         };
@@ -127,7 +128,7 @@ mod tests {
     use super::*;
 
     /// Runs a search against `passes` and returns it with the rates that it tried.
-    fn searched(first: u32, passes: impl Fn(u32, usize) -> bool) -> (Search, Vec<u32>) {
+    fn run_search(first: u32, passes: impl Fn(u32, usize) -> bool) -> (Search, Vec<u32>) {
         let mut search = Search::new(NonZeroU32::new(first).unwrap());
         let mut rates = Vec::new();
         while let Some(rate) = search.next() {
@@ -141,7 +142,7 @@ mod tests {
     fn the_highest_rate_is_found_from_below_and_from_above() {
         for first in [1, 1_000, 90_000, 100_000, 5_000_000] {
             for max in [7, 1_234, 99_999, 3_000_000] {
-                let (search, rates) = searched(first, |rate, _| rate <= max);
+                let (search, rates) = run_search(first, |rate, _| rate <= max);
                 let highest = search.highest().expect("some rate passes");
                 assert!(
                     highest <= max
@@ -154,16 +155,16 @@ mod tests {
 
     #[test]
     fn a_single_outlier_does_not_change_the_result() {
-        let (steady, _) = searched(1_000, |rate, _| rate <= 50_000);
-        let (hiccups, _) = searched(1_000, |rate, step| rate <= 50_000 && step != 2);
+        let (steady, _) = run_search(1_000, |rate, _| rate <= 50_000);
+        let (hiccups, _) = run_search(1_000, |rate, step| rate <= 50_000 && step != 2);
         assert_eq!(steady.highest(), hiccups.highest());
     }
 
     #[test]
     fn the_search_terminates_if_all_rates_pass_or_fail() {
-        let (all_failing, _) = searched(1_000, |_, _| false);
+        let (all_failing, _) = run_search(1_000, |_, _| false);
         assert_eq!(all_failing.highest(), None);
-        let (all_passing, _) = searched(1_000, |_, _| true);
+        let (all_passing, _) = run_search(1_000, |_, _| true);
         assert_eq!(all_passing.highest(), Some(u32::MAX));
     }
 }

@@ -80,7 +80,7 @@ impl Shapes {
                 values,
                 encoded: values.max(DEFAULT_MAX_BATCH),
             },
-            lingering: lingering(load),
+            records_per_linger: records_per_linger(load),
         };
         let mut random = fastrand::Rng::with_seed(seed);
         let first = limits.generate(&mut random);
@@ -116,7 +116,7 @@ impl Shapes {
 }
 
 /// Returns how many records of one producer fall due within the linger time, including the first.
-fn lingering(load: &Load) -> u32 {
+fn records_per_linger(load: &Load) -> u32 {
     let (Some(linger), Some(rate)) = (load.linger, load.rate()) else {
         return u32::MAX;
     };
@@ -136,14 +136,14 @@ struct Limits {
     sizes: SizeRange,
     records: u32,
     bytes: BatchSize,
-    lingering: u32,
+    records_per_linger: u32,
 }
 
 impl Limits {
     fn generate(&self, random: &mut fastrand::Rng) -> Shape {
         let (mut sizes, mut bytes) = (Vec::new(), BatchSize::EMPTY);
-        let max = self.records.min(self.lingering) as usize;
-        let mut full = self.records <= self.lingering;
+        let max = self.records.min(self.records_per_linger) as usize;
+        let mut full = self.records <= self.records_per_linger;
         while sizes.len() < max {
             let size = random.usize(self.sizes.from..=self.sizes.to);
             if !sizes.is_empty() && bytes.with(None, size).exceeds(self.bytes) {

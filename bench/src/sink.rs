@@ -246,7 +246,7 @@ impl Sink {
                 let is_known = found.is_some();
                 let found = found.unwrap_or_default();
                 let max_bytes = usize::try_from(requested.partition_max_bytes).unwrap_or(0);
-                let records = found.since(requested.fetch_offset, max_bytes);
+                let records = found.records_from(requested.fetch_offset, max_bytes);
                 bytes += records.len();
                 PartitionData {
                     partition_index: requested.partition,
@@ -370,7 +370,7 @@ impl Sink {
 impl Partition {
     /// Repeats the last batch from `offset` until the end offset is reached or `max_bytes` is full. The
     /// first batch may exceed `max_bytes`.
-    fn since(&self, mut offset: i64, max_bytes: usize) -> RecordSet {
+    fn records_from(&self, mut offset: i64, max_bytes: usize) -> RecordSet {
         let mut records = RecordSet::default();
         let Some((batch, count)) = &self.last else {
             return records;

@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::measure::Step;
 
 /// Growth factor of the odds, 1 / (1 - quantile), from one distribution step to the next.
-const ODDS: f64 = 1.1;
+const ODDS_GROWTH: f64 = 1.1;
 
 /// Timeout for reading the histograms, in case the broker has died.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -242,7 +242,7 @@ fn distribution(counts: &Counts) -> Vec<Step> {
     while odds < count as f64 {
         let quantile = 1.0 - 1.0 / odds;
         steps.push(step(counts, quantile, count));
-        odds *= ODDS;
+        odds *= ODDS_GROWTH;
     }
     steps.push(step(counts, 1.0, count));
     steps

@@ -41,7 +41,11 @@ pub async fn run(kind: Kind, load: &Load) -> Result<Report, BenchError> {
             rate: Some(rate),
             ..load.clone()
         };
-        let report = Report::new(kind, &load, &ramp::once(&mut target, kind, &load).await?);
+        let report = Report::new(
+            kind,
+            &load,
+            &ramp::run_step(&mut target, kind, &load).await?,
+        );
         let point = SweepPoint {
             rate: report.target_rate.unwrap_or_default(),
             records_per_second: report.overload_rate().unwrap_or(report.records_per_second),

@@ -14,7 +14,7 @@ use crate::endpoint::{Address, Endpoint};
 use crate::follow::{self, FollowingFrames};
 use crate::kafka::Cluster;
 use crate::options::{AcksOption, Connections, Load, StartFrom};
-use crate::payload::{BatchFactory, Form, Pool};
+use crate::payload::{BatchFactory, Pool, WireFormat};
 use crate::stages::Probe;
 use crate::transport::{Acknowledgements, BatchReceiver, BatchSender};
 use crate::usage::{BrokerProcess, Meter};
@@ -45,7 +45,7 @@ pub(crate) struct BenchTopics {
     /// Partitions per topic, if the run created them.
     partitions: u32,
     /// Whether the run created the topics, and so may delete them.
-    are_own: bool,
+    created_by_run: bool,
 }
 
 /// The index of a partition across all topics of the run.
@@ -54,14 +54,14 @@ pub(crate) struct PartitionIndex(pub(crate) usize);
 
 impl BenchTopics {
     /// Returns all partitions.
-    pub(crate) fn places(&self) -> impl Iterator<Item = PartitionIndex> + use<> {
+    pub(crate) fn partition_indexes(&self) -> impl Iterator<Item = PartitionIndex> + use<> {
         (0..self.topics.len() * self.partitions as usize).map(PartitionIndex)
     }
 
     /// Returns the partitions of client `index` out of `clients`: one each, or round-robin if there
     /// are fewer clients.
     pub(crate) fn partitions_of(&self, index: usize, clients: usize) -> Vec<PartitionIndex> {
-        let partitions = self.places().count();
+        let partitions = self.partition_indexes().count();
         match clients >= partitions {
             true => vec![PartitionIndex(index % partitions)],
             false => (index..partitions)
@@ -173,7 +173,7 @@ impl Target {
         let mut topics = BenchTopics {
             topics: Vec::new(),
             partitions: load.partitions.get(),
-            are_own: existing.is_empty(),
+            created_by_run: existing.is_empty(),
         };
         for name in existing {
             let id = match &self.broker {
@@ -184,7 +184,7 @@ impl Target {
             };
             topics.topics.push((name.clone(), id));
         }
-        if topics.are_own
+        if topics.created_by_run
             && let Err(error) = self.create(load, &mut topics).await
         {
             // The first error is the one to report.
@@ -239,9 +239,9 @@ impl Target {
         topics: &BenchTopics,
         at: StartFrom,
     ) -> Result<Vec<Vec<u64>>, BenchError> {
-        let mut connected = Vec::new();
+        let mut topic_offsets = Vec::new();
         for name in topics.names() {
-            connected.push(match &self.broker {
+            topic_offsets.push(match &self.broker {
                 BrokerClients::Kafka(cluster) => cluster.offsets(name, at).await?,
                 BrokerClients::Quic(clients) => {
                     let (topic, mut offsets) = (clients[0].topic(name).await?, Vec::new());
@@ -256,7 +256,7 @@ impl Target {
                 }
             });
         }
-        Ok(connected)
+        Ok(topic_offsets)
     }
 
     /// Returns the ids of the live brokers.
@@ -341,11 +341,11 @@ impl Target {
         pool: &Pool,
         seed: u64,
     ) -> BatchFactory {
-        let form = match self.broker {
-            BrokerClients::Quic(_) => Form::Frame(topics.log(partition_index)),
-            BrokerClients::Kafka(_) => Form::Bare,
+        let format = match self.broker {
+            BrokerClients::Quic(_) => WireFormat::Frame(topics.log(partition_index)),
+            BrokerClients::Kafka(_) => WireFormat::Bare,
         };
-        BatchFactory::new(form, load, pool.clone(), seed)
+        BatchFactory::new(format, load, pool.clone(), seed)
     }
 
     /// Opens a producer's stream to a partition.
@@ -402,7 +402,7 @@ impl Target {
                 );
                 let position = match from {
                     StartFrom::Beginning => Offset::ZERO,
-                    StartFrom::Tail => cluster.end(name, partition).await?,
+                    StartFrom::Tail => cluster.end_offset(name, partition).await?,
                 };
                 let fetches = cluster.consumer(name, partition, position, load.fetch());
                 BatchReceiver::Kafka(fetches.await?)
@@ -414,7 +414,7 @@ impl Target {
     ///
     /// # Errors
     /// The broker is unreachable or rejects the request.
-    pub(crate) async fn end(
+    pub(crate) async fn end_offset(
         &self,
         topics: &BenchTopics,
         partition_index: PartitionIndex,
@@ -426,7 +426,9 @@ impl Target {
             }
             BrokerClients::Kafka(cluster) => {
                 let partition = topics.partition(partition_index);
-                cluster.end(topics.name(partition_index), partition).await?
+                cluster
+                    .end_offset(topics.name(partition_index), partition)
+                    .await?
             }
         })
     }
@@ -436,7 +438,7 @@ impl Target {
     /// # Errors
     /// The broker rejects the request or times out.
     pub(crate) async fn delete(&self, topics: &BenchTopics) -> Result<(), BenchError> {
-        let names = topics.names().filter(|_| topics.are_own).collect();
+        let names = topics.names().filter(|_| topics.created_by_run).collect();
         let deleted = crate::cleanup::delete_each(names, CLOSE_TIMEOUT, |name| async move {
             match &self.broker {
                 BrokerClients::Quic(clients) => Ok(clients[0].delete_topic(name).await?),
@@ -534,7 +536,7 @@ mod tests {
         BenchTopics {
             topics,
             partitions,
-            are_own: true,
+            created_by_run: true,
         }
     }
 

@@ -21,7 +21,7 @@ use crate::payload::Pool;
 use crate::target::Target;
 
 /// The fraction of a pair's time spent measuring single records.
-const SINGLE: f64 = 0.2;
+const SINGLE_RECORD_FRACTION: f64 = 0.2;
 
 /// Medians over all pairs. The ratios are medians of the per-pair ratios.
 #[derive(Clone, Debug, Serialize)]
@@ -121,7 +121,7 @@ impl Bench<'_> {
         self.run_transactional(&mut txn_producer, warm_up).await?;
         self.run_plain(&plain_producer, warm_up).await?;
 
-        let single = self.load.duration().mul_f64(SINGLE / 2.0);
+        let single = self.load.duration().mul_f64(SINGLE_RECORD_FRACTION / 2.0);
         let stream = self.load.duration() / 2 - single;
         let mut pairs = Vec::with_capacity(number);
         for _ in 0..number {
@@ -147,13 +147,13 @@ impl Bench<'_> {
     ) -> Result<(f64, Latencies), BenchError> {
         let (started_at, mut bytes, mut commits) = (Instant::now(), 0, Latencies::default());
         while started_at.elapsed() < time {
-            let open = Instant::now();
+            let opened_at = Instant::now();
             let mut transaction = producer.begin().await.map_err(ClientError::from)?;
             loop {
                 let record = self.records.next();
                 bytes += len(&record);
                 transaction.send(self.topic, record).await?;
-                if open.elapsed() >= self.commit_every {
+                if opened_at.elapsed() >= self.commit_every {
                     break;
                 }
             }
@@ -235,7 +235,7 @@ fn median(latencies: &Latencies) -> f64 {
 
 impl Report {
     fn from_pairs(pairs: &[Pair], commit_every: Duration) -> Self {
-        let middle = |metric: &dyn Fn(&Pair) -> f64| {
+        let median_of = |metric: &dyn Fn(&Pair) -> f64| {
             let mut values: Vec<f64> = pairs.iter().map(metric).collect();
             values.sort_by(f64::total_cmp);
             values[values.len() / 2]
@@ -243,13 +243,13 @@ impl Report {
         Self {
             pairs: pairs.len(),
             commit_every_ms: commit_every.as_secs_f64() * 1e3,
-            with_mb_per_s: middle(&|pair| pair.transactional),
-            without_mb_per_s: middle(&|pair| pair.plain),
-            throughput_ratio: middle(&|pair| pair.transactional / pair.plain),
-            commit_us: middle(&|pair| pair.commit),
-            single_commit_us: middle(&|pair| pair.single_commit),
-            single_record_us: middle(&|pair| pair.single_record),
-            latency_ratio: middle(&|pair| pair.single_commit / pair.single_record),
+            with_mb_per_s: median_of(&|pair| pair.transactional),
+            without_mb_per_s: median_of(&|pair| pair.plain),
+            throughput_ratio: median_of(&|pair| pair.transactional / pair.plain),
+            commit_us: median_of(&|pair| pair.commit),
+            single_commit_us: median_of(&|pair| pair.single_commit),
+            single_record_us: median_of(&|pair| pair.single_record),
+            latency_ratio: median_of(&|pair| pair.single_commit / pair.single_record),
         }
     }
 }

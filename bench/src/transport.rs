@@ -69,26 +69,26 @@ pub(crate) enum BatchReceiver {
 
 impl BatchReceiver {
     /// Returns the next batch, or `None` once the broker has ended the stream. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Result<Option<Received>, BenchError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<ReceivedBatch>, BenchError> {
         match self {
             Self::Quic(frames) => {
                 let (log, frame) = (frames.log(), frames.next().await?);
-                Ok(frame.map(|frame| Received::Frame(log, frame)))
+                Ok(frame.map(|frame| ReceivedBatch::Frame(log, frame)))
             }
-            Self::Kafka(fetches) => Ok(Some(Received::Batch(fetches.next().await?))),
+            Self::Kafka(fetches) => Ok(Some(ReceivedBatch::Batch(fetches.next().await?))),
         }
     }
 }
 
 /// A batch received from the broker.
-pub(crate) enum Received {
+pub(crate) enum ReceivedBatch {
     /// A native frame.
     Frame(LogId, ReceivedFrame),
     /// A bare batch with its parsed header.
     Batch(crate::kafka::FetchedBatch),
 }
 
-impl Received {
+impl ReceivedBatch {
     /// Returns the number of records.
     pub(crate) fn records(&self) -> u64 {
         u64::from(match self {

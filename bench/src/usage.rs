@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 const TICK: Duration = Duration::from_millis(10);
 
 /// The sampling interval. It is short so that little is lost if a process exits.
-const SAMPLE: Duration = Duration::from_millis(250);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Initial interval of the usage series, used until the run needs more than [`MAX_INTERVALS`].
 const INITIAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,12 +59,12 @@ pub struct Usage {
     pub stolen_cpu_seconds: f64,
     /// The same values per second, for correlation with latency spikes.
     #[serde(default)]
-    pub series: Vec<Stretch>,
+    pub series: Vec<UsageInterval>,
 }
 
 /// CPU usage in one interval of a measurement, in CPU seconds as in [`Usage`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Stretch {
+pub struct UsageInterval {
     /// The start, in seconds since the measurement began.
     pub at: f64,
     /// The length, in seconds.
@@ -116,11 +116,11 @@ impl Meter {
         let reading = tokio::spawn(async move {
             tokio::time::sleep_until(from.into()).await;
             let before = self.read()?;
-            let (mut last, mut marks) = (before, IntervalReadings::new(before));
+            let (mut last, mut readings) = (before, IntervalReadings::new(before));
             loop {
                 let has_ended = tokio::select! {
                     _ = &mut ended => true,
-                    () = tokio::time::sleep(SAMPLE) => false,
+                    () = tokio::time::sleep(SAMPLE_INTERVAL) => false,
                 };
                 // If the broker has died, keep its last sample.
                 match self.read() {
@@ -129,14 +129,14 @@ impl Meter {
                 }
                 if has_ended {
                     return Ok(Usage {
-                        series: marks.intervals(last),
+                        series: readings.intervals(last),
                         ..usage(&before, &last)
                     });
                 }
-                marks.record_reading(last);
+                readings.record_reading(last);
             }
         });
-        Metering { end, reading }
+        Metering { end, task: reading }
     }
 
     fn read(&self) -> io::Result<Reading> {
@@ -209,7 +209,7 @@ impl IntervalReadings {
 
     /// Returns the intervals up to `last`. A short final interval is merged into the previous one,
     /// because the kernel counts in coarse ticks.
-    fn intervals(mut self, last: Reading) -> Vec<Stretch> {
+    fn intervals(mut self, last: Reading) -> Vec<UsageInterval> {
         if self.readings.len() > 1 && last.at - self.newest().at < self.width / 2 {
             self.readings.pop();
         }
@@ -217,7 +217,7 @@ impl IntervalReadings {
         let start = self.readings[0].at;
         let pairs = self.readings.windows(2).map(|pair| {
             let usage = usage(&pair[0], &pair[1]);
-            Stretch {
+            UsageInterval {
                 at: (pair[0].at - start).as_secs_f64(),
                 seconds: usage.seconds,
                 broker_cpu_seconds: usage.broker.map(|broker| broker.cpu_seconds),
@@ -234,7 +234,7 @@ impl IntervalReadings {
 #[derive(Debug)]
 pub struct Metering {
     end: tokio::sync::oneshot::Sender<()>,
-    reading: tokio::task::JoinHandle<io::Result<Usage>>,
+    task: tokio::task::JoinHandle<io::Result<Usage>>,
 }
 
 impl Metering {
@@ -245,7 +245,7 @@ impl Metering {
     pub async fn end(self) -> io::Result<Usage> {
         // If the task has already failed, awaiting it returns the error.
         let _ = self.end.send(());
-        self.reading.await.map_err(io::Error::other)?
+        self.task.await.map_err(io::Error::other)?
     }
 }
 
@@ -496,16 +496,16 @@ mod tests {
     fn a_series_has_one_full_interval_per_second() {
         let start = Instant::now();
         let at = |millis: u64| start + Duration::from_millis(millis);
-        let mut marks = IntervalReadings::new(reading(start, 0, 0, 0));
+        let mut readings = IntervalReadings::new(reading(start, 0, 0, 0));
         for quarter in 1..=8 {
             let stolen = Duration::from_secs(u64::from(quarter > 4));
             let mut read = reading(at(quarter * 250), quarter, 0, quarter);
             read.machine.stolen = stolen;
-            marks.record_reading(read);
+            readings.record_reading(read);
         }
         let mut last = reading(at(2_300), 9, 0, 10);
         last.machine.stolen = Duration::from_secs(1);
-        let series = marks.intervals(last);
+        let series = readings.intervals(last);
         let figures = series.iter().map(|interval| {
             let broker = interval.broker_cpu_seconds.expect("the broker is local");
             let others = (interval.other_cpu_seconds, interval.stolen_cpu_seconds);
@@ -518,10 +518,10 @@ mod tests {
     #[test]
     fn a_long_series_has_longer_intervals() {
         let start = Instant::now();
-        let mut marks = IntervalReadings::new(reading(start, 0, 0, 0));
+        let mut readings = IntervalReadings::new(reading(start, 0, 0, 0));
         let read = |second| reading(start + Duration::from_secs(second), second, 0, second);
-        (1..=3_000).for_each(|second| marks.record_reading(read(second)));
-        let series = marks.intervals(read(3_001));
+        (1..=3_000).for_each(|second| readings.record_reading(read(second)));
+        let series = readings.intervals(read(3_001));
         assert!(series.len() <= MAX_INTERVALS, "{}", series.len());
         let (last, others) = series.split_last().expect("the series is not empty");
         assert!(others.iter().all(|interval| interval.seconds == 8.0));

@@ -79,13 +79,13 @@ impl Window {
 
     /// Returns whether a record scheduled at `due` is measured.
     #[must_use]
-    pub fn counts(&self, due: Duration) -> bool {
-        self.from <= due && self.open(due)
+    pub fn contains(&self, due: Duration) -> bool {
+        self.from <= due && self.is_before_end(due)
     }
 
     /// Returns whether `due` is before the end of the window.
     #[must_use]
-    pub fn open(&self, due: Duration) -> bool {
+    pub fn is_before_end(&self, due: Duration) -> bool {
         self.to.is_none_or(|to| due < to)
     }
 

@@ -45,7 +45,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Reads a file. The options in `load` override it; `is_explicit` tells for those with a default
+    /// Reads a file. The options in `load` override it; `is_explicit` reports for those with a default
     /// whether the command line has them.
     ///
     /// # Errors
@@ -122,10 +122,10 @@ impl Workload {
         if !is_explicit("commit_interval") && self.kind == Kind::Produce {
             load.application.commit_interval = None;
         }
-        if load.places() > MAX_TOTAL_PARTITIONS {
+        if load.total_partitions() > MAX_TOTAL_PARTITIONS {
             return Err(format!(
                 "topics and partitionsPerTopic amount to {} partitions, and the limit is {MAX_TOTAL_PARTITIONS}: lower --topics or --partitions",
-                load.places()
+                load.total_partitions()
             ));
         }
         Ok(())
@@ -264,7 +264,7 @@ mod tests {
         let load = read(&windows, &["e2e"]).unwrap().load;
         assert_eq!(
             [
-                load.places(),
+                load.total_partitions(),
                 load.producers.get(),
                 load.groups(Kind::E2e),
                 load.consumers()

@@ -48,9 +48,9 @@ fn conflicting_options_have_a_distinct_exit_code() {
         ("produce --payload file:/nowhere --duration 1s", "/nowhere"),
         ("produce --data-dir /nowhere/at/all", "/nowhere/at/all"),
     ] {
-        let (code, report, last_error) = run(line);
-        assert_eq!(code, Some(2), "{line}: {last_error}");
-        assert!(last_error.contains(expected), "{line}: {last_error}");
+        let (code, report, stderr) = run(line);
+        assert_eq!(code, Some(2), "{line}: {stderr}");
+        assert!(stderr.contains(expected), "{line}: {stderr}");
         assert_eq!(report, "", "{line}");
     }
 }
@@ -64,9 +64,9 @@ fn a_missing_target_is_reported() {
     let over_tcp = closed.local_addr().unwrap().to_string();
     drop(closed);
     for (option, address) in [("--broker", over_quic), ("--kafka", over_tcp)] {
-        let (code, report, last_error) = run(&format!("produce {option} {address}"));
-        assert_eq!(code, Some(1), "{last_error}");
-        assert!(last_error.contains(&address), "{last_error}");
+        let (code, report, stderr) = run(&format!("produce {option} {address}"));
+        assert_eq!(code, Some(1), "{stderr}");
+        assert!(stderr.contains(&address), "{stderr}");
         assert_eq!(report, "");
     }
 }
@@ -85,8 +85,8 @@ fn a_broker_crash_is_reported_with_partial_results() {
     let has_acks = |line: String| line.contains("produced") && !line.contains(" 0 records/s");
     assert!(progress.map_while(Result::ok).any(has_acks));
     sink.kill();
-    let (code, report, last_error) = outcome_of(&load.wait_with_output().unwrap());
-    assert_eq!(code, Some(1), "{report}{last_error}");
+    let (code, report, stderr) = outcome_of(&load.wait_with_output().unwrap());
+    assert_eq!(code, Some(1), "{report}{stderr}");
     for part in [
         "the BROKER FAILED: its last response came after ",
         "records were sent and never acknowledged",
@@ -101,13 +101,13 @@ fn a_broker_crash_is_reported_with_partial_results() {
 fn a_report_is_printed_if_its_file_cannot_be_written() {
     let sink = start_sink("");
     let address = sink.kafka();
-    let (code, report, last_error) = run(&format!(
+    let (code, report, stderr) = run(&format!(
         "produce --kafka {address} --duration 200ms --warm-up 0s --hgrm /dev/full --html /dev/full"
     ));
     assert_eq!(code, Some(1));
     assert!(report.starts_with("produce (closed loop)"), "{report}");
-    let occurrences = last_error.matches("cannot write /dev/full: ").count();
-    assert_eq!(occurrences, 2, "{last_error}");
+    let occurrences = stderr.matches("cannot write /dev/full: ").count();
+    assert_eq!(occurrences, 2, "{stderr}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use clap::Parser;
 use millrace_bench::options::{Load, Mode, Options};
-use millrace_bench::report::Measured;
+use millrace_bench::report::Measurements;
 use millrace_bench::sink::Delays;
 use millrace_bench::{consume, e2e, produce, sink};
 use millrace_engine::config::Layers;
@@ -64,11 +64,11 @@ fn load(mode: &str, address: SocketAddr, extra_args: &str) -> Load {
     }
 }
 
-fn without_errors(measured: &Measured) {
+fn assert_no_errors(measured: &Measurements) {
     assert!(
-        measured.tally.errors.is_empty(),
+        measured.results.errors.is_empty(),
         "{:?}",
-        measured.tally.errors
+        measured.results.errors
     );
 }
 
@@ -80,8 +80,8 @@ async fn producers_are_acknowledged() {
         let extra_args = format!("{shape} --acks {acks}");
         let load = load("produce", start_sink().await, &extra_args);
         let measured = produce::run(&load).await.unwrap();
-        without_errors(&measured);
-        let acked = &measured.tally.acked;
+        assert_no_errors(&measured);
+        let acked = &measured.results.acked;
         assert!(acked.records > 0, "acks {acks}");
         assert_eq!(acked.records % 5, 0);
         assert_eq!(acked.bytes, acked.records * 1024);
@@ -99,8 +99,8 @@ async fn every_record_of_a_filled_topic_is_read_once() {
     let extra_args = "--partitions 2 --batch 7 --record-size 100 --fill 70000 --fetch 4KiB";
     let load = load("consume", start_sink().await, extra_args);
     let measured = consume::run(&load).await.unwrap();
-    without_errors(&measured);
-    assert_eq!(measured.tally.delivered.records, 2 * 50 * 7);
+    assert_no_errors(&measured);
+    assert_eq!(measured.results.delivered.records, 2 * 50 * 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,8 +108,8 @@ async fn sent_records_are_delivered() {
     let extra_args = "--rate 200 --duration 300ms --warm-up 0s --in-flight 8";
     let load = load("e2e", start_sink().await, extra_args);
     let measured = e2e::run(&load).await.unwrap();
-    without_errors(&measured);
-    let results = &measured.tally;
+    assert_no_errors(&measured);
+    let results = &measured.results;
     assert_eq!(results.acked.records, 60);
     assert!(results.delivered.records > 0);
 }
@@ -132,22 +132,22 @@ async fn the_kafka_listener_serves_produce_and_consume_loads() {
         "--producers 3 --partitions 2 --batch 5 --in-flight 4 --duration 200ms --warm-up 0s";
     let load = load("produce", broker.kafka(), extra_args);
     let measured = produce::run(&load).await.unwrap();
-    without_errors(&measured);
-    assert!(measured.tally.acked.records > 0);
+    assert_no_errors(&measured);
+    assert!(measured.results.acked.records > 0);
 
     let extra_args = "--partitions 3 --batch 7 --record-size 100 --fill 105000 --fetch 4KiB";
     let load = self::load("consume", broker.kafka(), extra_args);
     let measured = consume::run(&load).await.unwrap();
-    without_errors(&measured);
-    assert_eq!(measured.tally.delivered.records, 3 * 50 * 7);
+    assert_no_errors(&measured);
+    assert_eq!(measured.results.delivered.records, 3 * 50 * 7);
 
     let extra_args = "--rate 200 --duration 300ms --warm-up 0s --in-flight 8";
     let load = self::load("e2e", broker.kafka(), extra_args);
     let measured = e2e::run(&load).await.unwrap();
-    without_errors(&measured);
-    assert_eq!(measured.tally.acked.records, 60);
+    assert_no_errors(&measured);
+    assert_eq!(measured.results.acked.records, 60);
     assert_eq!(
-        measured.tally.delivered.records, 60,
+        measured.results.delivered.records, 60,
         "each record arrives once"
     );
     broker.stop();

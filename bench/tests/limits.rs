@@ -10,20 +10,20 @@ fn bench(line: &str) -> std::process::Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_millrace-bench"));
     command.args(line.split_ascii_whitespace());
     command.env("TMPDIR", directory.path());
-    let done = command.output().unwrap();
+    let output = command.output().unwrap();
     let remaining_files: Vec<_> = std::fs::read_dir(directory.path()).unwrap().collect();
     assert!(
         remaining_files.is_empty(),
         "{line} left {remaining_files:?}"
     );
-    done
+    output
 }
 
 fn report(line: &str) -> Value {
-    let done = bench(line);
-    let reason = String::from_utf8_lossy(&done.stderr);
-    assert!(done.status.success(), "{line}: {reason}");
-    serde_json::from_slice(&done.stdout).unwrap()
+    let output = bench(line);
+    let reason = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{line}: {reason}");
+    serde_json::from_slice(&output.stdout).unwrap()
 }
 
 const SHORT: &str = "--duration 200ms --warm-up 50ms --limits --limits-duration 20ms";
@@ -49,9 +49,9 @@ fn latency_is_compared_with_append_and_round_trip() {
 
 #[test]
 fn throughput_is_compared_with_the_slower_path_in_the_text_report() {
-    let done = bench(&format!("produce --batch 64 --in-flight 4 {SHORT}"));
-    let text = String::from_utf8(done.stdout).unwrap();
-    assert!(done.status.success(), "{text}");
+    let output = bench(&format!("produce --batch 64 --in-flight 4 {SHORT}"));
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{text}");
     assert!(text.contains(" of the binding limit: "), "{text}");
     for item in ["quic.stream.up", "disk.append.256KiB"] {
         assert!(text.contains(item), "{item} is missing: {text}");
@@ -66,16 +66,16 @@ fn limits_are_not_measured_by_default() {
 
 #[test]
 fn a_remote_broker_needs_a_directory() {
-    let done = bench("produce --broker 127.0.0.1:1 --limits");
-    let reason = String::from_utf8_lossy(&done.stderr);
+    let output = bench("produce --broker 127.0.0.1:1 --limits");
+    let reason = String::from_utf8_lossy(&output.stderr);
     assert!(
-        !done.status.success() && reason.contains("--limits-dir"),
+        !output.status.success() && reason.contains("--limits-dir"),
         "{reason}"
     );
-    let done = bench("produce --kafka 127.0.0.1:1 --limits");
-    let reason = String::from_utf8_lossy(&done.stderr);
+    let output = bench("produce --kafka 127.0.0.1:1 --limits");
+    let reason = String::from_utf8_lossy(&output.stderr);
     assert!(
-        !done.status.success() && reason.contains("--limits-dir"),
+        !output.status.success() && reason.contains("--limits-dir"),
         "{reason}"
     );
 }

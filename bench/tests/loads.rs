@@ -3,10 +3,10 @@
 
 use clap::Parser;
 use millrace_bench::options::{Kind, Mode, Options};
-use millrace_bench::report::{Measured, Report};
+use millrace_bench::report::{Measurements, Report};
 use millrace_bench::{consume, e2e, mixed, produce, queue, transactions};
 
-async fn measured(line: &str) -> (Measured, Report) {
+async fn run_load(line: &str) -> (Measurements, Report) {
     let line = format!("millrace-bench {line}");
     let mode = Options::parse_from(line.split_ascii_whitespace()).mode;
     let (kind, load) = match mode {
@@ -25,9 +25,9 @@ async fn measured(line: &str) -> (Measured, Report) {
     };
     let measured = measured.unwrap();
     assert!(
-        measured.tally.errors.is_empty(),
+        measured.results.errors.is_empty(),
         "{line}: {:?}",
-        measured.tally.errors
+        measured.results.errors
     );
     let report = Report::new(kind, &load, &measured);
     (measured, report)
@@ -44,8 +44,8 @@ async fn clients_spread_over_topics_partitions_and_connections() {
             "e2e --topics 2 --partitions 3 {clients} --rate 600 --duration 300ms --warm-up 0s \
              --in-flight 32"
         );
-        let (measured, _) = measured(&line).await;
-        let results = measured.tally;
+        let (measured, _) = run_load(&line).await;
+        let results = measured.results;
         // If the rate is not divisible by the number of producers, each may send one extra record.
         let acked = results.acked.records;
         assert!((180..187).contains(&acked), "{clients}: {acked}");
@@ -60,9 +60,9 @@ async fn clients_spread_over_topics_partitions_and_connections() {
 #[tokio::test(flavor = "multi_thread")]
 async fn excess_consumers_read_the_same_partitions() {
     let line = "e2e --consumers 3 --rate 200 --duration 300ms --warm-up 0s --in-flight 32";
-    let (measured, _) = measured(line).await;
-    assert_eq!(measured.tally.acked.records, 60);
-    assert_eq!(measured.tally.delivered.records, 180);
+    let (measured, _) = run_load(line).await;
+    assert_eq!(measured.results.acked.records, 60);
+    assert_eq!(measured.results.delivered.records, 180);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,8 +76,8 @@ async fn sizes_of_a_range_are_counted_byte_by_byte() {
             "e2e --size 10..500 {extra_args} --payload text --rate 1000 --duration 300ms --warm-up 0s \
              --in-flight 32"
         );
-        let (measured, _) = measured(&line).await;
-        let results = measured.tally;
+        let (measured, _) = run_load(&line).await;
+        let results = measured.results;
         assert!(
             results.acked.records >= 290,
             "{extra_args}: {}",
@@ -88,41 +88,41 @@ async fn sizes_of_a_range_are_counted_byte_by_byte() {
             "{extra_args}"
         );
         // Records are counted individually, so the bytes at the window's edge are prorated.
-        let off = results.delivered.bytes.abs_diff(results.acked.bytes);
-        assert!(off <= 2_500, "{extra_args}: {off}");
+        let difference = results.delivered.bytes.abs_diff(results.acked.bytes);
+        assert!(difference <= 2_500, "{extra_args}: {difference}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_count_ends_the_run() {
-    let (measured, report) = measured(
+    let (measured, report) = run_load(
         "produce --count 1000 --producers 3 --partitions 2 --batch 10 --in-flight 4 --warm-up 50ms",
     )
     .await;
     // 334, 333 and 333, each rounded up to whole batches.
-    assert_eq!(measured.tally.acked.records, 1_020);
+    assert_eq!(measured.results.acked.records, 1_020);
     assert!(report.seconds > 0.0 && report.is_successful(), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filled_topic_is_read_back_warm_and_cold() {
     for cold in ["", "--cold"] {
-        let (measured, report) = measured(&format!(
+        let (measured, report) = run_load(&format!(
             "consume --partitions 3 --batch 7 --size 100 --fill 105000 --consumers 2 {cold}"
         ))
         .await;
-        assert_eq!(measured.tally.delivered.records, 3 * 50 * 7, "{cold}");
+        assert_eq!(measured.results.delivered.records, 3 * 50 * 7, "{cold}");
         assert!(report.is_successful(), "{report}");
     }
-    let (measured, _) = measured("consume --count 1000 --partitions 3 --batch 10").await;
-    assert_eq!(measured.tally.delivered.records, 1_020);
+    let (measured, _) = run_load("consume --count 1000 --partitions 3 --batch 10").await;
+    assert_eq!(measured.results.delivered.records, 1_020);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_sides_of_a_mixed_load_are_reported() {
     let shape = "--batch 10 --in-flight 4 --duration 400ms --warm-up 100ms";
-    let (measured, report) = measured(&format!("mixed {shape}")).await;
-    assert!(measured.tally.acked.records > 0 && measured.tally.delivered.records > 0);
+    let (measured, report) = run_load(&format!("mixed {shape}")).await;
+    assert!(measured.results.acked.records > 0 && measured.results.delivered.records > 0);
     let text = report.to_string();
     assert!(
         text.contains("produced: ") && text.contains("consumed: "),
@@ -130,13 +130,13 @@ async fn both_sides_of_a_mixed_load_are_reported() {
     );
 
     let line = format!("mixed --from beginning --fill 1MiB --cold {shape}");
-    let (lagging, _) = self::measured(&line).await;
-    assert!(lagging.tally.delivered.records > 0);
+    let (lagging, _) = self::run_load(&line).await;
+    assert!(lagging.results.delivered.records > 0);
 
     let line = format!("consume --from tail --rate 2000 {shape}");
-    let (tail, report) = self::measured(&line).await;
-    assert!(tail.tally.delivered.records > 0);
-    assert_eq!(report.records, tail.tally.delivered.records);
+    let (tail, report) = self::run_load(&line).await;
+    assert!(tail.results.delivered.records > 0);
+    assert_eq!(report.records, tail.results.delivered.records);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,7 +147,7 @@ async fn settings_reach_the_topics() {
     };
     let error = produce::run(&load).await.unwrap_err().to_string();
     assert!(error.contains("no.such.setting"), "{error}");
-    measured("produce --topic-config write.caching=true --duration 100ms --warm-up 0s").await;
+    run_load("produce --topic-config write.caching=true --duration 100ms --warm-up 0s").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

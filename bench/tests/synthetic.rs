@@ -24,7 +24,7 @@ use millrace_model::ErrorCode;
 const PRECISION: f64 = 0.001;
 
 /// The virtual clock has no scheduling delay.
-const SCHEDULING: Duration = Duration::ZERO;
+const SCHEDULING_DELAY: Duration = Duration::ZERO;
 
 const QUANTILES: [f64; 7] = [0.0, 0.5, 0.9, 0.99, 0.999, 0.9999, 1.0];
 
@@ -73,7 +73,7 @@ impl Server {
 
 /// Measures one producer against this server, using `supply` and `flow` and advancing the clock
 /// from event to event.
-fn measured(load: &Load, mut server: Server) -> ClientResults {
+fn measure(load: &Load, mut server: Server) -> ClientResults {
     let window = Window::new(load);
     let shapes = Arc::new(Shapes::new(load, 1));
     let mut supply = BatchSupply::new(load, window, shapes, 0);
@@ -113,14 +113,14 @@ fn measured(load: &Load, mut server: Server) -> ClientResults {
 }
 
 /// Computes the true latencies of an open-loop client from the schedule alone.
-fn true_latencies(line: &Load, mut server: Server) -> Vec<Duration> {
-    let rate = u64::from(line.rate().unwrap().get());
+fn true_latencies(load: &Load, mut server: Server) -> Vec<Duration> {
+    let rate = u64::from(load.rate().unwrap().get());
     let due = |number: u64| Duration::from_nanos(number * 1_000_000_000 / rate);
-    let end = line.warm_up() + line.duration();
+    let end = load.warm_up() + load.duration();
     let schedule = (0..).map(due).take_while(|due| *due < end);
     let mut latencies: Vec<Duration> = schedule
         .map(|due| (due, server.response_time(due) - due))
-        .filter(|(due, _)| *due >= line.warm_up())
+        .filter(|(due, _)| *due >= load.warm_up())
         .map(|(_, latency)| latency)
         .collect();
     latencies.sort();
@@ -143,7 +143,7 @@ fn assert_quantiles(results: &ClientResults, expected_latencies: &[Duration]) {
     );
     for at in QUANTILES {
         let (actual, expected) = (latencies.quantile(at), quantile(expected_latencies, at));
-        let allowed = expected.mul_f64(PRECISION) + SCHEDULING + Duration::from_nanos(1);
+        let allowed = expected.mul_f64(PRECISION) + SCHEDULING_DELAY + Duration::from_nanos(1);
         assert!(
             actual.abs_diff(expected) <= allowed,
             "at {at}: {actual:?} is not {expected:?}"
@@ -162,7 +162,7 @@ const OPEN: &str = "produce --rate 1000 --duration 10s --warm-up 1s --in-flight 
 fn a_constant_delay_is_reproduced() {
     let load = load(OPEN);
     let server = || Server::new(MILLI / 2, None);
-    let results = measured(&load, server());
+    let results = measure(&load, server());
     assert_quantiles(&results, &true_latencies(&load, server()));
     assert_eq!(results.acked.latencies.quantile(0.5).as_micros(), 500);
     assert_eq!(results.acked.records, 10_000);
@@ -172,7 +172,7 @@ fn a_constant_delay_is_reproduced() {
 fn an_open_loop_measures_a_one_second_stall() {
     let load = load(OPEN);
     let server = || Server::new(MILLI / 2, STALL);
-    let results = measured(&load, server());
+    let results = measure(&load, server());
     assert_quantiles(&results, &true_latencies(&load, server()));
     // A thousand batches were due during the stall, and a thousand while the server catches up.
     let p95 = results.acked.latencies.quantile(0.95);
@@ -185,7 +185,7 @@ fn latency_includes_the_wait_for_an_in_flight_slot() {
     let serial_load = load(&OPEN.replace("--in-flight 16", "--in-flight 1"));
     let server = || Server::new(MILLI / 2, STALL);
     assert_quantiles(
-        &measured(&serial_load, server()),
+        &measure(&serial_load, server()),
         &true_latencies(&serial_load, server()),
     );
 }
@@ -196,7 +196,7 @@ fn a_closed_loop_underreports_a_stall() {
     let closed = load("produce --duration 10s --warm-up 1s");
     let server = || Server::new(MILLI / 2, STALL);
     let expected = true_latencies(&open, server());
-    let results = measured(&closed, server());
+    let results = measure(&closed, server());
     for at in [0.9, 0.95, 0.99, 0.999] {
         let (actual, expected) = (
             results.acked.latencies.quantile(at),
@@ -223,16 +223,16 @@ fn a_closed_loop_underreports_a_stall() {
 fn lingering_records_are_measured_from_their_scheduled_time() {
     let line =
         "produce --rate 1000 --duration 10s --warm-up 0s --in-flight 16 --batch 100 --linger 4ms";
-    let results = measured(&load(line), Server::new(MILLI, None));
+    let results = measure(&load(line), Server::new(MILLI, None));
     let latencies = &results.acked.latencies;
     assert_eq!(latencies.count(), 10_000, "every record is measured");
     // Five records are due in four milliseconds: the first waits for all of them, the last for none.
     let expected: Vec<Duration> = (1..=5).map(|millis| millis * MILLI).collect();
     for (index, at) in [0.1, 0.3, 0.5, 0.7, 0.9].into_iter().enumerate() {
-        let off = latencies.quantile(at).abs_diff(expected[index]);
+        let difference = latencies.quantile(at).abs_diff(expected[index]);
         assert!(
-            off <= expected[index].mul_f64(PRECISION),
-            "at {at}: {off:?}"
+            difference <= expected[index].mul_f64(PRECISION),
+            "at {at}: {difference:?}"
         );
     }
 }
@@ -241,7 +241,7 @@ fn lingering_records_are_measured_from_their_scheduled_time() {
 fn overload_reports_the_achieved_rate_and_a_growing_queue() {
     let load = load("produce --rate 4000 --duration 10s --warm-up 0s --in-flight 16");
     let server = || Server::new(MILLI / 2, None);
-    let results = measured(&load, server());
+    let results = measure(&load, server());
     assert_quantiles(&results, &true_latencies(&load, server()));
     // At twice the capacity, the last batch is due at 10 s and acknowledged at 20 s.
     let wall = Window::new(&load).wall(results.acked.until).as_secs_f64();
@@ -252,7 +252,7 @@ fn overload_reports_the_achieved_rate_and_a_growing_queue() {
 }
 
 /// Measures a sink with a one-second stall over a real socket.
-async fn over_a_socket(line: &str) -> ClientResults {
+async fn measure_over_socket(line: &str) -> ClientResults {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let stall = Stall {
@@ -268,16 +268,16 @@ async fn over_a_socket(line: &str) -> ClientResults {
     let measured = produce::run(&load(&line)).await.unwrap();
     serving.abort();
     assert!(
-        measured.tally.errors.is_empty(),
+        measured.results.errors.is_empty(),
         "{:?}",
-        measured.tally.errors
+        measured.results.errors
     );
-    measured.tally
+    measured.results
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn over_a_socket_only_the_open_loop_sees_the_stall() {
-    let (open, closed) = tokio::join!(over_a_socket("--rate 100"), over_a_socket(""));
+    let (open, closed) = tokio::join!(measure_over_socket("--rate 100"), measure_over_socket(""));
     let visible = 300 * MILLI;
     let (open, closed) = (open.acked.latencies, closed.acked.latencies);
     assert_eq!(open.count(), 250, "all scheduled records are measured");

@@ -77,10 +77,10 @@ pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, BindError> {
 }
 
 /// A socket with its bound address and the address to report.
-pub(crate) struct Bound<S> {
+pub(crate) struct BoundSocket<S> {
     pub(crate) socket: S,
     /// The bound address, which the other sockets of the group also use.
-    pub(crate) to: SocketAddr,
+    pub(crate) bound_addr: SocketAddr,
     /// The requested address, with the actual port.
     pub(crate) advertised: SocketAddr,
 }
@@ -91,15 +91,15 @@ pub(crate) fn bind_dual_stack<S>(
     addr: SocketAddr,
     bind: impl Fn(SocketAddr) -> io::Result<S>,
     local_addr: impl Fn(&S) -> io::Result<SocketAddr>,
-) -> io::Result<Bound<S>> {
+) -> io::Result<BoundSocket<S>> {
     if addr.ip() != IpAddr::V4(Ipv4Addr::UNSPECIFIED) {
         return bind_exactly(addr, bind, local_addr);
     }
     let wildcard = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), addr.port());
-    let rejected = match bind_exactly(wildcard, &bind, &local_addr) {
+    let ipv6_error = match bind_exactly(wildcard, &bind, &local_addr) {
         Ok(bound) => {
-            let advertised = SocketAddr::new(addr.ip(), bound.to.port());
-            return Ok(Bound {
+            let advertised = SocketAddr::new(addr.ip(), bound.bound_addr.port());
+            return Ok(BoundSocket {
                 advertised,
                 ..bound
             });
@@ -107,7 +107,7 @@ pub(crate) fn bind_dual_stack<S>(
         Err(error) => error,
     };
     let bound = bind_exactly(addr, bind, local_addr)?;
-    if rejected.kind() == io::ErrorKind::AddrInUse {
+    if ipv6_error.kind() == io::ErrorKind::AddrInUse {
         let port = addr.port();
         tracing::warn!("another process is using [::]:{port}, so this broker listens on IPv4 only");
     }
@@ -119,19 +119,19 @@ pub(crate) fn bind_exactly<S>(
     addr: SocketAddr,
     bind: impl Fn(SocketAddr) -> io::Result<S>,
     local_addr: impl Fn(&S) -> io::Result<SocketAddr>,
-) -> io::Result<Bound<S>> {
+) -> io::Result<BoundSocket<S>> {
     let socket = retry_bind(|| bind(addr))?;
-    let to = local_addr(&socket)?;
-    let advertised = to;
-    Ok(Bound {
+    let bound_addr = local_addr(&socket)?;
+    let advertised = bound_addr;
+    Ok(BoundSocket {
         socket,
-        to,
+        bound_addr,
         advertised,
     })
 }
 
 /// Converts an IPv4-mapped IPv6 address to plain IPv4.
-pub(crate) fn plain(mut addr: SocketAddr) -> SocketAddr {
+pub(crate) fn canonical_addr(mut addr: SocketAddr) -> SocketAddr {
     if addr.is_ipv6() {
         addr.set_ip(addr.ip().to_canonical());
     }
@@ -171,11 +171,11 @@ mod tests {
     #[test]
     fn the_wildcard_address_binds_both_families_and_is_reported_as_requested() {
         let bound = bind_dual_stack(WILDCARD.parse().unwrap(), bind, |addr| Ok(*addr)).unwrap();
-        assert_eq!(bound.to.to_string(), "[::]:0");
+        assert_eq!(bound.bound_addr.to_string(), "[::]:0");
         assert_eq!(bound.advertised.to_string(), WILDCARD);
         let loopback = "127.0.0.1:7".parse().unwrap();
         let bound = bind_dual_stack(loopback, bind, |addr| Ok(*addr)).unwrap();
-        assert_eq!((bound.to, bound.advertised), (loopback, loopback));
+        assert_eq!((bound.bound_addr, bound.advertised), (loopback, loopback));
     }
 
     #[test]
@@ -186,14 +186,14 @@ mod tests {
         };
         let wildcard = WILDCARD.parse().unwrap();
         let bound = bind_dual_stack(wildcard, only_v4, |addr| Ok(*addr)).unwrap();
-        assert_eq!((bound.to, bound.advertised), (wildcard, wildcard));
+        assert_eq!((bound.bound_addr, bound.advertised), (wildcard, wildcard));
     }
 
     #[test]
     fn ipv4_mapped_addresses_are_normalized() {
-        let plain = |text: &str| plain(text.parse().unwrap()).to_string();
-        assert_eq!(plain("[::ffff:127.0.0.1]:9"), "127.0.0.1:9");
-        assert_eq!(plain("[::1]:9"), "[::1]:9");
-        assert_eq!(plain("10.0.0.1:9"), "10.0.0.1:9");
+        let canonical = |text: &str| canonical_addr(text.parse().unwrap()).to_string();
+        assert_eq!(canonical("[::ffff:127.0.0.1]:9"), "127.0.0.1:9");
+        assert_eq!(canonical("[::1]:9"), "[::1]:9");
+        assert_eq!(canonical("10.0.0.1:9"), "10.0.0.1:9");
     }
 }

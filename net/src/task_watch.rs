@@ -180,8 +180,8 @@ impl TaskWatch {
         SavedActivity::TopLevel(turn + 2)
     }
 
-    fn leave(&self, entered: SavedActivity) {
-        match entered {
+    fn leave(&self, saved: SavedActivity) {
+        match saved {
             SavedActivity::TopLevel(next) => self.turn.store(next, Release),
             SavedActivity::Nested(outer) => self.set(outer),
         }
@@ -281,9 +281,9 @@ impl<F: Future> Future for Named<F> {
         let Some(task_watch) = task_watch else {
             return task.poll(cx);
         };
-        let entered = task_watch.enter(activity);
+        let saved = task_watch.enter(activity);
         let outcome = task.poll(cx);
-        task_watch.leave(entered);
+        task_watch.leave(saved);
         outcome
     }
 }

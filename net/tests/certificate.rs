@@ -38,7 +38,7 @@ fn configured_certificate_files_are_used() {
     );
     let identity = ServerIdentity::from_files(&cert, &key).unwrap();
     assert_eq!(identity.fingerprint(), created.fingerprint());
-    assert_eq!(identity.certificate(), cert);
+    assert_eq!(identity.certificate_path(), cert);
 }
 
 #[test]
@@ -98,12 +98,12 @@ fn files_are_read_in_common_encodings() {
         fs::write(&path, bytes).unwrap();
         path
     };
-    let wide = |text: &str| {
+    let utf16 = |text: &str| {
         let text = format!("\u{feff}{text}");
         text.encode_utf16().flat_map(u16::to_le_bytes).collect()
     };
-    let marked = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n")).into_bytes();
-    for encode in [&wide as &dyn Fn(&str) -> Vec<u8>, &marked] {
+    let with_bom = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n")).into_bytes();
+    for encode in [&utf16 as &dyn Fn(&str) -> Vec<u8>, &with_bom] {
         let cert = save("cert.pem", encode(&read("cert.pem")));
         let key = save("key.pem", encode(&read("key.pem")));
         let identity = ServerIdentity::from_files(&cert, &key).unwrap();
@@ -118,11 +118,11 @@ fn an_unusable_key_reports_the_cause() {
     let cert = dir.path().join("tls/cert.pem");
     let other = tempfile::tempdir().unwrap();
     ServerIdentity::in_data_dir(other.path()).unwrap();
-    let rejected = |key: &std::path::Path| {
-        let rejected = ServerIdentity::from_files(&cert, key);
-        rejected.unwrap_err().to_string()
+    let load_error = |key: &std::path::Path| {
+        let load_error = ServerIdentity::from_files(&cert, key);
+        load_error.unwrap_err().to_string()
     };
-    let error = rejected(&other.path().join("tls/key.pem"));
+    let error = load_error(&other.path().join("tls/key.pem"));
     assert!(
         error.contains("is not the key of the certificate"),
         "{error}"
@@ -130,5 +130,5 @@ fn an_unusable_key_reports_the_cause() {
     let encrypted = dir.path().join("encrypted.pem");
     let text = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
     fs::write(&encrypted, text).unwrap();
-    assert!(rejected(&encrypted).contains("the private key is encrypted"));
+    assert!(load_error(&encrypted).contains("the private key is encrypted"));
 }

@@ -21,7 +21,7 @@ fn a_hundred_megabytes_are_echoed_unchanged() {
     let broker = Broker::start(1);
     let addr = broker.addr();
     let trust = broker.trust();
-    let (sent, received, packet) = ClientExecutor::run(move || async move {
+    let (sent, received, mtu) = ClientExecutor::run(move || async move {
         let endpoint = support::client(&trust);
         let connection = endpoint.connect(addr, SERVER_NAME).unwrap();
         let connection = connection.await.unwrap();
@@ -48,8 +48,8 @@ fn a_hundred_megabytes_are_echoed_unchanged() {
     assert_eq!(received, sent);
     assert_eq!(received.len, BYTES as u64);
     assert!(
-        (MAX_MTU - SEARCH_STEP..=MAX_MTU).contains(&packet),
-        "loopback carries the longest packets, and {packet} bytes were found"
+        (MAX_MTU - SEARCH_STEP..=MAX_MTU).contains(&mtu),
+        "loopback carries the longest packets, and {mtu} bytes were found"
     );
 }
 
@@ -77,7 +77,7 @@ fn mtu_discovery_is_off_within_a_host() {
     let broker = Broker::start(1);
     let addr = broker.addr();
     let trust = broker.trust();
-    let (packet, received) = ClientExecutor::run(move || async move {
+    let (mtu, received) = ClientExecutor::run(move || async move {
         let transport = TransportLimits::client().to_quinn_for(addr.ip());
         let mut config = support::client_config(&trust);
         config.transport_config(Arc::new(transport));
@@ -89,7 +89,7 @@ fn mtu_discovery_is_off_within_a_host() {
         let stats = connection.stats();
         (stats.path.current_mtu, stats.udp_rx.bytes)
     });
-    assert_eq!(packet, MAX_MTU);
+    assert_eq!(mtu, MAX_MTU);
     assert!(
         received < u64::from(MAX_MTU),
         "the broker sent {received} bytes, more than its replies need"

@@ -4,7 +4,7 @@ use crate::support;
 
 use millrace_net::bind_tcp;
 use millrace_net::http::{HttpLimits, HttpRequest, Reply, StatusCode, serve};
-use millrace_runtime::{Class, Running, sleep, spawn};
+use millrace_runtime::{Class, RunningShard, sleep, spawn};
 use millrace_testkit::poll::eventually_within;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -14,7 +14,7 @@ use std::time::Duration;
 struct Server {
     addr: SocketAddr,
     stop: Option<flume::Sender<()>>,
-    shard: Option<Running<()>>,
+    shard: Option<RunningShard<()>>,
 }
 
 const LARGE_BODY_LEN: usize = 4 << 20;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use support::{Broker, BrokerOptions, ClientExecutor};
 
 /// How long the endpoints are watched. The asserts are on counts, not on times.
-const WATCH: Duration = Duration::from_secs(2);
+const OBSERVATION_TIME: Duration = Duration::from_secs(2);
 
 /// The time that new endpoints need to become idle.
 const STARTUP_TIME: Duration = Duration::from_millis(200);
@@ -25,12 +25,15 @@ fn an_endpoint_without_clients_is_never_woken() {
     // A new socket counts as active and is busy-polled briefly.
     std::thread::sleep(STARTUP_TIME);
     let before = [broker.counts(0), broker.counts(1)];
-    std::thread::sleep(WATCH);
+    std::thread::sleep(OBSERVATION_TIME);
     let after = [broker.counts(0), broker.counts(1)];
     for (before, after) in before.iter().zip(&after) {
         assert_eq!(after.wakeups, before.wakeups);
         let cpu = after.cpu - before.cpu;
-        assert!(cpu < WATCH / 100, "an idle shard took {cpu:?} of {WATCH:?}");
+        assert!(
+            cpu < OBSERVATION_TIME / 100,
+            "an idle shard took {cpu:?} of {OBSERVATION_TIME:?}"
+        );
     }
 }
 
@@ -55,14 +58,14 @@ fn an_idle_connection_costs_no_more_than_its_packets() {
     });
     settle.recv().unwrap();
     let before = broker.counts(0);
-    std::thread::sleep(WATCH);
+    std::thread::sleep(OBSERVATION_TIME);
     let after = broker.counts(0);
     assert_eq!(after.connections, 1);
     assert!(after.wakeups - before.wakeups <= after.received - before.received);
     let cpu = after.cpu - before.cpu;
     assert!(
-        cpu < WATCH / 100,
-        "an idle connection took {cpu:?} of {WATCH:?}"
+        cpu < OBSERVATION_TIME / 100,
+        "an idle connection took {cpu:?} of {OBSERVATION_TIME:?}"
     );
     drop(release);
     client.join().unwrap();

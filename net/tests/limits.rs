@@ -59,7 +59,7 @@ fn a_connection_over_the_limit_gets_the_reason() {
 }
 
 #[test]
-fn attempts_beyond_the_handshake_limit_are_deferred() {
+fn attempts_beyond_the_handshake_limit_are_postponed() {
     let limits = ConnectionLimits {
         handshakes: 2,
         ..ConnectionLimits::default()
@@ -99,7 +99,7 @@ fn many_handshakes_trigger_address_validation() {
 }
 
 #[test]
-fn half_open_connections_end() {
+fn half_open_connections_time_out() {
     let limits = ConnectionLimits {
         handshake_timeout: Duration::from_millis(100),
         ..ConnectionLimits::default()
@@ -116,7 +116,7 @@ fn half_open_connections_end() {
 }
 
 #[test]
-fn idle_connections_end() {
+fn idle_connections_time_out() {
     let idle_timeout = Duration::from_millis(200);
     let transport = TransportLimits {
         idle_timeout,

@@ -15,7 +15,7 @@ const CONNECTIONS: u64 = 1000;
 fn a_thousand_connections_are_served() {
     let broker = Broker::start(SHARDS);
     let (addr, trust) = (broker.addr(), broker.trust());
-    let before = support::resident();
+    let before = support::resident_bytes();
     let peak = ClientExecutor::run(move || async move {
         let endpoint = support::client(&trust);
         let configs: Vec<_> = (0..SHARDS)
@@ -32,7 +32,7 @@ fn a_thousand_connections_are_served() {
         for connection in &connections {
             assert_eq!(support::echo_once(connection, b"hello").await, b"hello");
         }
-        let peak = support::resident();
+        let peak = support::resident_bytes();
         for connection in &connections {
             connection.close(0_u32.into(), b"done");
         }

@@ -49,7 +49,7 @@ fn cubic_and_bbr() {
             println!(
                 "{round_trip_ms:2} ms, loss {loss:4}, {name:5}: {:5.1} MB/s, {:4.1}% lost, live delay {:.1?}",
                 totals.catch_up as f64 / TIME.as_secs_f64() / 1e6,
-                totals.lost * 100.0,
+                totals.loss_rate * 100.0,
                 TIME.div_f64(totals.live as f64),
             );
         }
@@ -67,7 +67,7 @@ fn leader_transport() -> TransportConfig {
 struct Totals {
     catch_up: usize,
     live: usize,
-    lost: f64,
+    loss_rate: f64,
     /// Whether the live stream ever found the send window full.
     was_blocked: bool,
 }
@@ -118,13 +118,13 @@ impl Link {
             .send_stream(catch_up)
             .set_priority(-1)
             .unwrap();
-        let run = Bytes::from(vec![0; 256 << 10]);
+        let chunk = Bytes::from(vec![0; 256 << 10]);
         let (end, mut totals, mut live_sent) = (self.now + time, Totals::default(), 0);
         while self.now < end {
             let leader = self.leader.quic();
             while leader
                 .send_stream(catch_up)
-                .write_chunks(&mut [run.clone()])
+                .write_chunks(&mut [chunk.clone()])
                 .is_ok()
             {}
             if live_sent == totals.live {
@@ -138,7 +138,7 @@ impl Link {
             totals.live += self.follower.read(live);
         }
         let path = self.leader.quic().stats().path;
-        totals.lost = path.lost_packets as f64 / path.sent_packets as f64;
+        totals.loss_rate = path.lost_packets as f64 / path.sent_packets as f64;
         totals
     }
 

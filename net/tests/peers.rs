@@ -25,7 +25,7 @@ fn paths(files: &Files) -> PeerFiles<'_> {
     PeerFiles {
         certificate: &files.certificate,
         key: &files.key,
-        authority: &files.authority,
+        ca: &files.authority,
     }
 }
 
@@ -44,14 +44,14 @@ fn identity(ca: &CertificateAuthority, name: PeerName) -> PeerIdentity {
 struct StubBroker {
     addr: SocketAddr,
     callers: flume::Receiver<Option<PeerName>>,
-    end: flume::Sender<()>,
+    stop: flume::Sender<()>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl StubBroker {
     fn start(identity: ServerIdentity) -> Self {
         let (sender, callers) = flume::unbounded();
-        let (end, ended) = flume::bounded(1);
+        let (stop, stopped) = flume::bounded(1);
         let group = bind_group(
             (Ipv4Addr::LOCALHOST, 0).into(),
             support::shards(1),
@@ -75,7 +75,7 @@ impl StubBroker {
                     spawn(Class::Foreground, support::echo(connection.into())).detach();
                 }
             });
-            let _ = ended.recv_async().await;
+            let _ = stopped.recv_async().await;
             endpoint
                 .shut_down("the test is over", Duration::from_secs(1))
                 .await;
@@ -86,7 +86,7 @@ impl StubBroker {
         Self {
             addr,
             callers,
-            end,
+            stop,
             thread: Some(thread),
         }
     }
@@ -94,7 +94,7 @@ impl StubBroker {
 
 impl Drop for StubBroker {
     fn drop(&mut self) {
-        let _ = self.end.send(());
+        let _ = self.stop.send(());
         self.thread.take().unwrap().join().unwrap();
     }
 }
@@ -124,10 +124,10 @@ fn connect(
         match exchange.await {
             Some(echo) => {
                 assert_eq!(echo, b"hello");
-                let proved = authenticated_peer(&connection.clone().into());
+                let verified_name = authenticated_peer(&connection.clone().into());
                 connection.close(0_u32.into(), b"");
                 endpoint.wait_idle().await;
-                Ok(proved)
+                Ok(verified_name)
             }
             None => Err(connection.closed().await),
         }
@@ -143,8 +143,8 @@ fn fault(outcome: Result<Option<PeerName>, ConnectionError>) -> PeerFault {
 fn two_brokers_authenticate_each_other() {
     let ca = CertificateAuthority::new("ours");
     let stub = StubBroker::start(identity(&ca, broker(2)).server().clone());
-    let proved = connect(&identity(&ca, broker(1)), stub.addr, broker(2)).unwrap();
-    assert_eq!(proved, Some(broker(2)));
+    let verified_name = connect(&identity(&ca, broker(1)), stub.addr, broker(2)).unwrap();
+    assert_eq!(verified_name, Some(broker(2)));
     assert_eq!(stub.callers.recv().unwrap(), Some(broker(1)));
 }
 
@@ -243,19 +243,19 @@ fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_reject() {
         CertificateAuthority::new("ours"),
         CertificateAuthority::new("theirs"),
     );
-    let rejected = |files: &Files| PeerIdentity::from_files(paths(files), broker(1)).unwrap_err();
+    let load_error = |files: &Files| PeerIdentity::from_files(paths(files), broker(1)).unwrap_err();
     let mut foreign = foreign_ca.broker(broker(1));
     foreign.authority = cluster_ca.file();
-    let error = rejected(&foreign).to_string();
+    let error = load_error(&foreign).to_string();
     assert!(
         error.contains("UnknownIssuer") && error.contains("millctl certs"),
         "{error}"
     );
 
-    let error = rejected(&cluster_ca.issue(&[broker(1)], Expiry::Past)).to_string();
+    let error = load_error(&cluster_ca.issue(&[broker(1)], Expiry::Past)).to_string();
     assert!(error.contains("expired"), "{error}");
 
-    let error = rejected(&cluster_ca.broker(broker(2)));
+    let error = load_error(&cluster_ca.broker(broker(2)));
     assert!(matches!(&error, TlsError::WrongBroker { .. }), "{error}");
     let error = error.to_string();
     assert!(
@@ -263,19 +263,19 @@ fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_reject() {
         "{error}"
     );
 
-    let error = rejected(&cluster_ca.issue(&[broker(1), broker(2)], Expiry::Future));
+    let error = load_error(&cluster_ca.issue(&[broker(1), broker(2)], Expiry::Future));
     assert!(
         matches!(&error, TlsError::WrongBroker { .. }),
         "a certificate with two broker names is rejected: {error}"
     );
-    let error = rejected(&cluster_ca.issue(&[], Expiry::Future)).to_string();
+    let error = load_error(&cluster_ca.issue(&[], Expiry::Future)).to_string();
     assert!(error.contains("of no broker"), "{error}");
     assert!(error.contains("ssl.keystore.location"), "{error}");
 
     let mut incomplete = cluster_ca.broker(broker(1));
     std::fs::write(incomplete.certificate.with_file_name("empty.pem"), "").unwrap();
     incomplete.authority = incomplete.certificate.with_file_name("empty.pem");
-    let error = rejected(&incomplete).to_string();
+    let error = load_error(&incomplete).to_string();
     assert!(error.contains("empty.pem: no certificate"), "{error}");
 }
 
@@ -296,14 +296,14 @@ fn a_replaced_certificate_applies_to_new_connections() {
         connect(&renewed, stub.addr, broker(2)).is_err(),
         "the certificate is from another CA"
     );
-    server_identity.exchange(&identity(&new, broker(2)));
+    server_identity.replace(&identity(&new, broker(2)));
     assert!(
         connect(&caller, stub.addr, broker(2)).is_err(),
         "the server trusts only the new CA"
     );
     // All clones switch from the old certificate to the new one.
     let clone = caller.clone();
-    caller.exchange(&renewed);
+    caller.replace(&renewed);
     assert_eq!(
         connect(&clone, stub.addr, broker(2)).unwrap(),
         Some(broker(2))
@@ -320,16 +320,16 @@ fn derived(cluster: ClusterId, number: u32) -> PeerIdentity {
 fn derived_identities_authenticate_the_brokers_of_one_cluster() {
     let stub = StubBroker::start(derived(CLUSTER, 2).server().clone());
     let caller = derived(CLUSTER, 1);
-    let proved = connect(&caller, stub.addr, broker(2)).unwrap();
-    assert_eq!(proved, Some(broker(2)));
+    let verified_name = connect(&caller, stub.addr, broker(2)).unwrap();
+    assert_eq!(verified_name, Some(broker(2)));
     assert_eq!(stub.callers.recv().unwrap(), Some(broker(1)));
     let outcome = connect(&caller, stub.addr, broker(3));
     assert_eq!(fault(outcome), PeerFault::WrongBroker);
-    let of_other_cluster = PeerName {
+    let other_cluster = PeerName {
         cluster: OTHER_CLUSTER,
         ..broker(2)
     };
-    for expected in [broker(2), of_other_cluster] {
+    for expected in [broker(2), other_cluster] {
         assert!(connect(&derived(OTHER_CLUSTER, 1), stub.addr, expected).is_err());
     }
     assert!(
@@ -350,7 +350,7 @@ fn a_password_admits_only_brokers_that_have_it() {
     let client_facing = ServerIdentity::in_data_dir(directory.path()).unwrap();
     let stub = StubBroker::start(
         identity(2, "secret")
-            .presenting(&client_facing)
+            .with_client_facing(&client_facing)
             .server()
             .clone(),
     );
@@ -358,7 +358,7 @@ fn a_password_admits_only_brokers_that_have_it() {
         let outcome = connect(&caller, stub.addr, broker(2));
         assert_eq!(fault(outcome), PeerFault::UnknownCa);
     }
-    let (addr, trust) = (stub.addr, client_facing.certificate());
+    let (addr, trust) = (stub.addr, client_facing.certificate_path());
     support::ClientExecutor::run(move || async move {
         // The cluster id gets a caller only the certificate for clients, which lacks the name.
         let endpoint = support::client(&trust);
@@ -372,8 +372,8 @@ fn a_password_admits_only_brokers_that_have_it() {
         stub.callers.try_recv().is_err(),
         "no connection was accepted"
     );
-    let proved = connect(&identity(1, "secret"), stub.addr, broker(2)).unwrap();
-    assert_eq!(proved, Some(broker(2)));
+    let verified_name = connect(&identity(1, "secret"), stub.addr, broker(2)).unwrap();
+    assert_eq!(verified_name, Some(broker(2)));
     assert_eq!(stub.callers.recv().unwrap(), Some(broker(1)));
 }
 
@@ -384,11 +384,11 @@ fn a_derived_identity_presents_another_certificate_to_callers_without_the_cluste
     let client_facing = ServerIdentity::in_data_dir(directory.path()).unwrap();
     let stub = StubBroker::start(
         derived(CLUSTER, 2)
-            .presenting(&client_facing)
+            .with_client_facing(&client_facing)
             .server()
             .clone(),
     );
-    let (addr, trust) = (stub.addr, client_facing.certificate());
+    let (addr, trust) = (stub.addr, client_facing.certificate_path());
     support::ClientExecutor::run(move || async move {
         let endpoint = support::client(&trust);
         let connection = endpoint.connect(addr, "localhost").unwrap().await.unwrap();

@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use support::{Broker, BrokerOptions, ClientExecutor};
 
 /// The variable that passes the data directory to the child process, which is the first broker.
-const CHILD: &str = "MILLRACE_TEST_DATA_DIR";
+const DATA_DIR_VARIABLE: &str = "MILLRACE_TEST_DATA_DIR";
 
 #[test]
 fn a_restarted_broker_resets_old_connections() {
@@ -20,7 +20,7 @@ fn a_restarted_broker_resets_old_connections() {
         shards: 2,
         ..BrokerOptions::default()
     };
-    if let Some(data_dir) = std::env::var_os(CHILD) {
+    if let Some(data_dir) = std::env::var_os(DATA_DIR_VARIABLE) {
         let broker = Broker::start_at((Ipv4Addr::LOCALHOST, 0).into(), data_dir.as_ref(), options);
         println!("\naddr={}", broker.addr());
         loop {
@@ -62,7 +62,7 @@ fn start_child(data_dir: &Path) -> (Child, SocketAddr) {
             "restart::a_restarted_broker_resets_old_connections",
             "--nocapture",
         ])
-        .env(CHILD, data_dir)
+        .env(DATA_DIR_VARIABLE, data_dir)
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();

@@ -29,7 +29,7 @@ fn echo_on_all_shards(broker: &Broker) -> Vec<Counts> {
             }
         });
         futures_lite::stream::iter(clients)
-            .then(|visit| visit)
+            .then(|client| client)
             .collect::<Vec<_>>()
             .await;
     });

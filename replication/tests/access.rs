@@ -100,18 +100,18 @@ fn acls_are_replaced_atomically() {
         principal: Some("User:alice".to_owned()),
         ..AclFilter::ALL
     };
-    let exchange = alter_acls(
+    let replacement = alter_acls(
         vec![alice_filter.clone()],
         vec![new.clone(), retained.clone()],
     );
-    let applied = change(&mut cluster, exchange.clone()).unwrap();
+    let applied = change(&mut cluster, replacement.clone()).unwrap();
     let removed = CommandResult::AclsRemoved(vec![vec![retained.clone(), old]]);
     assert_eq!(applied.response, removed);
     assert_eq!(acls(&cluster), [retained, new]);
     assert!(cluster.acls_version() > before);
     // Repeating the change leaves the version unchanged, so no reload is needed.
     let version = cluster.acls_version();
-    assert_eq!(change(&mut cluster, exchange).unwrap().changes, []);
+    assert_eq!(change(&mut cluster, replacement).unwrap().changes, []);
     assert_eq!(cluster.acls_version(), version);
     change(&mut cluster, alter_acls(vec![alice_filter], Vec::new())).unwrap();
     assert_eq!((cluster.acls().len(), cluster.acls_version()), (0, 0));
@@ -181,20 +181,20 @@ fn a_user_exists_until_its_last_credential_is_deleted() {
         let applied = change(&mut cluster, request)?;
         Ok((applied.changes.len(), cluster.users().len()))
     };
-    let (short, long) = (ScramMechanism::Sha256, ScramMechanism::Sha512);
+    let (sha256, sha512) = (ScramMechanism::Sha256, ScramMechanism::Sha512);
     let credentials = [
-        (short, Some(credential(1, 32))),
-        (long, Some(credential(2, 64))),
+        (sha256, Some(credential(1, 32))),
+        (sha512, Some(credential(2, 64))),
     ];
-    assert_eq!(alter(&[(short, None)]), Err(ErrorCode::ResourceNotFound));
+    assert_eq!(alter(&[(sha256, None)]), Err(ErrorCode::ResourceNotFound));
     assert_eq!(alter(&credentials), Ok((1, 1)));
     assert_eq!(alter(&credentials), Ok((0, 1)));
     assert_eq!(
-        alter(&[(short, Some(credential(1, 64)))]),
+        alter(&[(sha256, Some(credential(1, 64)))]),
         Err(ErrorCode::UnacceptableCredential)
     );
-    assert_eq!(alter(&[(short, None)]), Ok((1, 1)));
-    assert_eq!(alter(&[(long, None)]), Ok((1, 0)));
+    assert_eq!(alter(&[(sha256, None)]), Ok((1, 1)));
+    assert_eq!(alter(&[(sha512, None)]), Ok((1, 0)));
 }
 
 #[test]

@@ -21,7 +21,7 @@ use millrace_replication::cluster::{
     TIERED_STORAGE, TokenChange, VoterChange,
 };
 use millrace_replication::quorum::{
-    Appended, Body, Effect, Entry, HardState, Index, Input, MemberReport, Membership, Message,
+    AppendOutcome, Body, Effect, Entry, HardState, Index, Input, MemberReport, Membership, Message,
     Payload, Quorum, QuorumReport, QuorumSettings, Recovered, SnapshotMeta, Term, WireError,
 };
 use millrace_replication::{CommandError, Override, Rejection, Topic};
@@ -38,11 +38,11 @@ fn check(file: &str, actual: &[(&str, Vec<u8>)]) {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
-    let declared = std::fs::read_to_string(&path).unwrap();
-    for (actual, declared) in text.lines().zip(declared.lines()) {
-        assert_eq!(actual, declared);
+    let expected = std::fs::read_to_string(&path).unwrap();
+    for (actual, expected) in text.lines().zip(expected.lines()) {
+        assert_eq!(actual, expected);
     }
-    assert_eq!(text.lines().count(), declared.lines().count());
+    assert_eq!(text.lines().count(), expected.lines().count());
 }
 
 fn membership() -> Membership {
@@ -102,11 +102,11 @@ fn messages() -> Vec<(&'static str, Message)> {
         ),
         (
             "matched",
-            Body::AppendResponse(Appended::Matched(Index(13))),
+            Body::AppendResponse(AppendOutcome::Matched(Index(13))),
         ),
         (
             "mismatch",
-            Body::AppendResponse(Appended::Mismatch {
+            Body::AppendResponse(AppendOutcome::Mismatch {
                 previous: Index(10),
                 hint: Index(6),
                 hint_term: Term(2),
@@ -150,12 +150,15 @@ fn messages_match_golden_bytes() {
         assert_eq!(Message::from_bytes(&bytes), Ok(message));
         actual.push((name, bytes.to_vec()));
     }
-    let hard = HardState {
+    let hard_state = HardState {
         term: Term(4),
         vote: Some(BrokerId(2)),
     };
-    assert_eq!(HardState::from_bytes(&hard.to_bytes()), Ok(hard));
-    actual.push(("hard-state", hard.to_bytes().to_vec()));
+    assert_eq!(
+        HardState::from_bytes(&hard_state.to_bytes()),
+        Ok(hard_state)
+    );
+    actual.push(("hard-state", hard_state.to_bytes().to_vec()));
     for entry in entries() {
         assert_eq!(Entry::from_bytes(&entry.to_bytes()), Ok(entry.clone()));
         actual.push(("entry", entry.to_bytes().to_vec()));
@@ -164,7 +167,7 @@ fn messages_match_golden_bytes() {
 }
 
 #[test]
-fn other_messages_are_rejected() {
+fn malformed_messages_are_rejected() {
     let valid = messages()[4].1.to_bytes();
     let changed = |at: usize, byte: u8| {
         let mut bytes = valid.to_vec();
@@ -445,8 +448,8 @@ fn command(name: &str) -> Command {
     command
 }
 
-/// A formerly standalone broker, and another that has just joined.
-fn peers() -> Vec<(&'static str, Vec<u8>)> {
+/// Returns the encoded requests and responses between controllers.
+fn peer_messages() -> Vec<(&'static str, Vec<u8>)> {
     let unfence = Command::Unfence {
         broker: BrokerId(3),
         epoch: BrokerEpoch(9),
@@ -454,14 +457,8 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
     let delete = ClusterRequest::DeleteTopic {
         name: "orders".to_owned(),
     };
-    let change = |change, is_retry| {
-        PeerRequest::MetadataChange {
-            change,
-            again: is_retry,
-        }
-        .to_bytes()
-    };
-    let beat = Heartbeat {
+    let change = |change, is_retry| PeerRequest::MetadataChange { change, is_retry }.to_bytes();
+    let heartbeat = Heartbeat {
         broker: BrokerId(3),
         epoch: BrokerEpoch(9),
         applied: Index(77),
@@ -533,7 +530,7 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
             "ask-voters",
             change(MetadataChange::Voters(VoterChange::Add(BrokerId(3))), false),
         ),
-        ("heartbeat", PeerRequest::Heartbeat(beat).to_bytes()),
+        ("heartbeat", PeerRequest::Heartbeat(heartbeat).to_bytes()),
         ("introduce", PeerRequest::Introduce.to_bytes()),
         ("done", encode(Ok(CommandResult::Done))),
         (
@@ -558,13 +555,13 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
             PeerResponse::Introduction(introduction).to_bytes(),
         ),
         ("compare", PeerRequest::Compare(summary).to_bytes()),
-        ("compared", PeerResponse::Compared(summary).to_bytes()),
+        ("compared", PeerResponse::Summary(summary).to_bytes()),
     ]
 }
 
 #[test]
 fn controller_messages_are_unchanged() {
-    check("peer.txt", &peers());
+    check("peer.txt", &peer_messages());
 }
 
 fn cluster() -> Cluster {
@@ -736,7 +733,7 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
             stage,
         })
     };
-    let actual = Command::from(RemoteChange::Import {
+    let import = Command::from(RemoteChange::Import {
         topic: topic.clone(),
         epoch: LeaderEpoch(10),
     });
@@ -761,7 +758,7 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
             "skip-producer-ids",
             RemoteChange::SkipProducerIds { generation: 2 }.into(),
         ),
-        ("import", actual.clone()),
+        ("import", import.clone()),
         ("delete", Command::DeleteTopic { id }),
         (
             "retain",
@@ -775,13 +772,13 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
             advance(13, DeletionStage::Retained { since_ms: 8 }),
         ),
     ];
-    let (mut state, mut found) = (Cluster::default(), Vec::new());
+    let (mut state, mut encoded) = (Cluster::default(), Vec::new());
     for (name, command) in commands {
         state.apply(state.applied().next(), &command).unwrap();
-        found.push((name, command.to_bytes_at(TIERED_STORAGE)));
+        encoded.push((name, command.to_bytes_at(TIERED_STORAGE)));
     }
     let deleted = RemoteChange::ImportDeleted(state.deleted_topic(id).unwrap().clone());
-    found.push((
+    encoded.push((
         "import-deleted",
         Command::from(deleted).to_bytes_at(TIERED_STORAGE),
     ));
@@ -790,10 +787,10 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
     let removals = earlier.drain(8..8 + 48).collect();
     let read = Cluster::from_snapshot(&earlier).unwrap();
     assert_eq!(read.deleted_topic(id), state.deleted_topic(id));
-    found.extend([("snapshot", earlier), ("removals", removals)]);
-    check("remote_topics.txt", &found);
+    encoded.extend([("snapshot", earlier), ("removals", removals)]);
+    check("remote_topics.txt", &encoded);
     assert_eq!(Cluster::from_snapshot(&state.to_snapshot()).unwrap(), state);
-    for stale in [undelete, actual, advance(11, DeletionStage::Purged)] {
+    for stale in [undelete, import, advance(11, DeletionStage::Purged)] {
         state.apply(state.applied().next(), &stale).unwrap_err();
     }
     state

@@ -1,4 +1,4 @@
-//! Tests broker leases: when fencing, unfencing and relieving a broker are proposed.
+//! Tests broker leases: when fencing, unfencing and shutting down a broker are proposed.
 
 use millrace_model::{
     BrokerEpoch, BrokerId, ClusterId, ErrorCode, IncarnationId, LogId, PartitionId, Timestamp,
@@ -22,19 +22,19 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        Self::at(1)
+        Self::at_level(1)
     }
 
     /// Creates a cluster at this feature level.
-    fn at(level: u16) -> Self {
-        let mut pair = Self {
+    fn at_level(level: u16) -> Self {
+        let mut fixture = Self {
             leases: Leases::new(SETTINGS),
             cluster: Cluster::default(),
         };
         let cluster = ClusterId([1; 16]);
-        pair.apply(&Command::CreateCluster { cluster, level });
+        fixture.apply(&Command::CreateCluster { cluster, level });
         for id in [1, 2].map(BrokerId) {
-            pair.apply(&Command::Register(Registration {
+            fixture.apply(&Command::Register(Registration {
                 cluster,
                 id,
                 incarnation: IncarnationId([9; 16]),
@@ -45,7 +45,7 @@ impl Fixture {
                 features: FEATURE_LEVELS,
             }));
         }
-        pair
+        fixture
     }
 
     fn apply(&mut self, command: &Command) {
@@ -89,72 +89,72 @@ impl Fixture {
 
 #[test]
 fn a_broker_serves_from_catch_up_until_its_session_expires() {
-    let mut pair = Fixture::new();
-    pair.handle(0, LeaseInput::Lead);
+    let mut fixture = Fixture::new();
+    fixture.handle(0, LeaseInput::Lead);
     let early = Heartbeat {
         broker: BrokerId(1),
         epoch: BrokerEpoch(2),
         applied: Index(1),
         wants_to_stop: false,
     };
-    let effects = pair.handle(1, LeaseInput::Heartbeat(early));
+    let effects = fixture.handle(1, LeaseInput::Heartbeat(early));
     assert_eq!(
-        pair.execute(&effects),
+        fixture.execute(&effects),
         0,
         "the broker has not applied its own registration"
     );
 
-    let effects = pair.heartbeat(2, 1, false);
-    assert_eq!(pair.execute(&effects), 1);
-    assert_eq!(pair.state(1), BrokerState::Active);
+    let effects = fixture.heartbeat(2, 1, false);
+    assert_eq!(fixture.execute(&effects), 1);
+    assert_eq!(fixture.state(1), BrokerState::Active);
 
-    let effects = pair.heartbeat(500, 1, false);
-    assert_eq!(pair.execute(&effects), 0);
-    let effects = pair.handle(1_499, LeaseInput::Tick);
-    assert_eq!(pair.execute(&effects), 0, "the session has not expired");
-    let effects = pair.handle(1_500, LeaseInput::Tick);
-    assert_eq!(pair.execute(&effects), 1);
-    assert_eq!(pair.state(1), BrokerState::Fenced);
+    let effects = fixture.heartbeat(500, 1, false);
+    assert_eq!(fixture.execute(&effects), 0);
+    let effects = fixture.handle(1_499, LeaseInput::Tick);
+    assert_eq!(fixture.execute(&effects), 0, "the session has not expired");
+    let effects = fixture.handle(1_500, LeaseInput::Tick);
+    assert_eq!(fixture.execute(&effects), 1);
+    assert_eq!(fixture.state(1), BrokerState::Fenced);
 }
 
 #[test]
 fn a_proposal_for_a_fenced_broker_is_not_repeated_at_every_check() {
-    let mut pair = Fixture::new();
-    pair.handle(0, LeaseInput::Lead);
+    let mut fixture = Fixture::new();
+    fixture.handle(0, LeaseInput::Lead);
     let proposals = |effects: &[LeaseEffect]| {
         let proposed = |effect: &&LeaseEffect| matches!(effect, LeaseEffect::Propose(_));
         effects.iter().filter(proposed).count()
     };
     // Ticks and heartbeats do not repeat a proposal that is in flight.
-    assert_eq!(proposals(&pair.heartbeat(10, 1, false)), 1);
+    assert_eq!(proposals(&fixture.heartbeat(10, 1, false)), 1);
     for now in 11..400 {
-        assert_eq!(proposals(&pair.handle(now, LeaseInput::Tick)), 0);
-        assert_eq!(proposals(&pair.heartbeat(now, 1, false)), 0);
+        assert_eq!(proposals(&fixture.handle(now, LeaseInput::Tick)), 0);
+        assert_eq!(proposals(&fixture.heartbeat(now, 1, false)), 0);
     }
     // The proposal was lost and is repeated after half a session.
-    assert_eq!(proposals(&pair.heartbeat(600, 1, false)), 1);
+    assert_eq!(proposals(&fixture.heartbeat(600, 1, false)), 1);
     // A broker that goes silent before it is unfenced is not fenced again.
-    assert_eq!(proposals(&pair.handle(5_000, LeaseInput::Tick)), 0);
+    assert_eq!(proposals(&fixture.handle(5_000, LeaseInput::Tick)), 0);
 }
 
 #[test]
 fn a_new_leader_grants_half_a_session_and_one_that_resigned_proposes_nothing() {
-    let mut pair = Fixture::new();
-    pair.handle(0, LeaseInput::Lead);
-    let effects = pair.heartbeat(0, 1, false);
-    pair.execute(&effects);
-    pair.handle(900, LeaseInput::Resign);
-    assert_eq!(pair.handle(5_000, LeaseInput::Tick), []);
-    pair.handle(6_000, LeaseInput::Lead);
-    assert_eq!(pair.handle(6_499, LeaseInput::Tick), []);
-    assert_eq!(pair.handle(6_500, LeaseInput::Tick).len(), 1);
+    let mut fixture = Fixture::new();
+    fixture.handle(0, LeaseInput::Lead);
+    let effects = fixture.heartbeat(0, 1, false);
+    fixture.execute(&effects);
+    fixture.handle(900, LeaseInput::Resign);
+    assert_eq!(fixture.handle(5_000, LeaseInput::Tick), []);
+    fixture.handle(6_000, LeaseInput::Lead);
+    assert_eq!(fixture.handle(6_499, LeaseInput::Tick), []);
+    assert_eq!(fixture.handle(6_500, LeaseInput::Tick).len(), 1);
     assert_eq!(
-        pair.handle(6_501, LeaseInput::Tick),
+        fixture.handle(6_501, LeaseInput::Tick),
         [],
         "the proposal may still be in flight"
     );
     assert_eq!(
-        pair.handle(7_000, LeaseInput::Tick).len(),
+        fixture.handle(7_000, LeaseInput::Tick).len(),
         1,
         "the proposal is retried"
     );
@@ -162,31 +162,35 @@ fn a_new_leader_grants_half_a_session_and_one_that_resigned_proposes_nothing() {
 
 #[test]
 fn a_broker_reported_down_is_fenced_at_once_and_later_heartbeats_are_trusted() {
-    let mut pair = Fixture::new();
-    pair.handle(0, LeaseInput::Lead);
-    let effects = pair.heartbeat(0, 1, false);
-    pair.execute(&effects);
+    let mut fixture = Fixture::new();
+    fixture.handle(0, LeaseInput::Lead);
+    let effects = fixture.heartbeat(0, 1, false);
+    fixture.execute(&effects);
     let exited = LeaseInput::Exited(BrokerId(1));
-    let effects = pair.handle(100, exited);
-    assert_eq!(pair.execute(&effects), 1);
-    assert_eq!(pair.state(1), BrokerState::Fenced);
-    assert_eq!(pair.handle(101, exited), [], "the broker is already fenced");
+    let effects = fixture.handle(100, exited);
+    assert_eq!(fixture.execute(&effects), 1);
+    assert_eq!(fixture.state(1), BrokerState::Fenced);
+    assert_eq!(
+        fixture.handle(101, exited),
+        [],
+        "the broker is already fenced"
+    );
     // A heartbeat from before the broker's exit arrives late.
-    let effects = pair.heartbeat(102, 1, false);
-    assert_eq!(pair.execute(&effects), 0);
+    let effects = fixture.heartbeat(102, 1, false);
+    assert_eq!(fixture.execute(&effects), 0);
 
     // Heartbeats keep arriving, so the reported exit was false.
-    let effects = pair.heartbeat(700, 1, false);
-    assert_eq!(pair.execute(&effects), 1);
-    assert_eq!(pair.state(1), BrokerState::Active);
+    let effects = fixture.heartbeat(700, 1, false);
+    assert_eq!(fixture.execute(&effects), 1);
+    assert_eq!(fixture.state(1), BrokerState::Active);
     assert_eq!(
-        pair.handle(750, exited),
+        fixture.handle(750, exited),
         [],
         "a second exit report is ignored"
     );
-    let effects = pair.handle(1_700, LeaseInput::Tick);
+    let effects = fixture.handle(1_700, LeaseInput::Tick);
     assert_eq!(
-        pair.execute(&effects),
+        fixture.execute(&effects),
         1,
         "the session timeout still applies"
     );
@@ -194,20 +198,20 @@ fn a_broker_reported_down_is_fenced_at_once_and_later_heartbeats_are_trusted() {
 
 #[test]
 fn a_non_leader_ignores_reports_of_down_brokers() {
-    let mut pair = Fixture::new();
-    pair.handle(0, LeaseInput::Lead);
-    let effects = pair.heartbeat(0, 1, false);
-    pair.execute(&effects);
-    pair.handle(1, LeaseInput::Resign);
-    assert_eq!(pair.handle(2, LeaseInput::Exited(BrokerId(1))), []);
-    pair.handle(3, LeaseInput::Lead);
-    assert_eq!(pair.handle(4, LeaseInput::Exited(BrokerId(7))), []);
-    assert_eq!(pair.handle(5, LeaseInput::Exited(BrokerId(1))).len(), 1);
+    let mut fixture = Fixture::new();
+    fixture.handle(0, LeaseInput::Lead);
+    let effects = fixture.heartbeat(0, 1, false);
+    fixture.execute(&effects);
+    fixture.handle(1, LeaseInput::Resign);
+    assert_eq!(fixture.handle(2, LeaseInput::Exited(BrokerId(1))), []);
+    fixture.handle(3, LeaseInput::Lead);
+    assert_eq!(fixture.handle(4, LeaseInput::Exited(BrokerId(7))), []);
+    assert_eq!(fixture.handle(5, LeaseInput::Exited(BrokerId(1))).len(), 1);
 }
 
 #[test]
 fn a_heartbeat_of_another_broker_epoch_is_ignored() {
-    let mut pair = Fixture::new();
+    let mut fixture = Fixture::new();
     let stale = Heartbeat {
         broker: BrokerId(1),
         epoch: BrokerEpoch(77),
@@ -220,40 +224,40 @@ fn a_heartbeat_of_another_broker_epoch_is_ignored() {
         fenced: true,
         may_stop: false,
     };
-    let effects = pair.handle(0, LeaseInput::Heartbeat(stale));
+    let effects = fixture.handle(0, LeaseInput::Heartbeat(stale));
     assert_eq!(effects, [respond(ErrorCode::NotController)]);
-    pair.handle(0, LeaseInput::Lead);
-    let effects = pair.handle(0, LeaseInput::Heartbeat(stale));
+    fixture.handle(0, LeaseInput::Lead);
+    let effects = fixture.handle(0, LeaseInput::Heartbeat(stale));
     assert_eq!(effects, [respond(ErrorCode::StaleBrokerEpoch)]);
 }
 
 #[test]
 fn shutdown_is_approved_after_leaders_have_moved() {
-    let mut pair = Fixture::new();
-    pair.handle(0, LeaseInput::Lead);
+    let mut fixture = Fixture::new();
+    fixture.handle(0, LeaseInput::Lead);
     for broker in [1, 2] {
-        let effects = pair.heartbeat(0, broker, false);
-        pair.execute(&effects);
+        let effects = fixture.heartbeat(0, broker, false);
+        fixture.execute(&effects);
     }
-    pair.apply(&Command::CreateTopic(NewTopic {
+    fixture.apply(&Command::CreateTopic(NewTopic {
         name: "orders".to_owned(),
         id: TopicId([1; 16]),
         overrides: Vec::new(),
         assignments: vec![[1, 2].map(BrokerId).to_vec()],
     }));
-    let effects = pair.heartbeat(10, 1, true);
+    let effects = fixture.heartbeat(10, 1, true);
     assert!(effects.contains(&LeaseEffect::Response {
         broker: BrokerId(1),
         code: ErrorCode::None,
         fenced: false,
         may_stop: false,
     }));
-    assert_eq!(pair.execute(&effects), 1);
-    assert_eq!(pair.state(1), BrokerState::ShuttingDown);
-    let leader = pair.cluster.topic_by_name("orders").unwrap().partitions[0].leader;
+    assert_eq!(fixture.execute(&effects), 1);
+    assert_eq!(fixture.state(1), BrokerState::ShuttingDown);
+    let leader = fixture.cluster.topic_by_name("orders").unwrap().partitions[0].leader;
     assert_eq!(leader, Some(BrokerId(2)));
     assert_eq!(
-        pair.heartbeat(20, 1, true),
+        fixture.heartbeat(20, 1, true),
         [LeaseEffect::Response {
             broker: BrokerId(1),
             code: ErrorCode::None,
@@ -265,14 +269,14 @@ fn shutdown_is_approved_after_leaders_have_moved() {
 
 #[test]
 fn shutdown_is_announced_before_leaders_move() {
-    let mut pair = Fixture::at(ANNOUNCED_SHUTDOWNS);
-    pair.handle(0, LeaseInput::Lead);
+    let mut fixture = Fixture::at_level(ANNOUNCED_SHUTDOWNS);
+    fixture.handle(0, LeaseInput::Lead);
     for broker in [1, 2] {
-        let effects = pair.heartbeat(0, broker, false);
-        pair.execute(&effects);
+        let effects = fixture.heartbeat(0, broker, false);
+        fixture.execute(&effects);
     }
     let id = TopicId([1; 16]);
-    pair.apply(&Command::CreateTopic(NewTopic {
+    fixture.apply(&Command::CreateTopic(NewTopic {
         name: "orders".to_owned(),
         id,
         overrides: Vec::new(),
@@ -282,54 +286,54 @@ fn shutdown_is_announced_before_leaders_move() {
         topic: id,
         partition: PartitionId(0),
     };
-    let leader = |pair: &Fixture| pair.cluster.partition(log).unwrap().leader;
-    assert_eq!(pair.cluster.successor(log), None);
-    let effects = pair.heartbeat(10, 1, true);
-    assert_eq!(pair.execute(&effects), 1);
-    assert_eq!(pair.state(1), BrokerState::ShuttingDown);
+    let leader = |fixture: &Fixture| fixture.cluster.partition(log).unwrap().leader;
+    assert_eq!(fixture.cluster.successor(log), None);
+    let effects = fixture.heartbeat(10, 1, true);
+    assert_eq!(fixture.execute(&effects), 1);
+    assert_eq!(fixture.state(1), BrokerState::ShuttingDown);
     assert_eq!(
-        leader(&pair),
+        leader(&fixture),
         Some(BrokerId(1)),
         "the broker is still the leader"
     );
-    assert_eq!(pair.cluster.successor(log), Some(BrokerId(2)));
-    let effects = pair.heartbeat(24, 1, true);
-    assert_eq!(pair.execute(&effects), 0, "clients get a grace period");
-    let effects = pair.heartbeat(25, 1, true);
-    assert_eq!(pair.execute(&effects), 1);
-    assert_eq!(leader(&pair), Some(BrokerId(2)));
+    assert_eq!(fixture.cluster.successor(log), Some(BrokerId(2)));
+    let effects = fixture.heartbeat(24, 1, true);
+    assert_eq!(fixture.execute(&effects), 0, "clients get a grace period");
+    let effects = fixture.heartbeat(25, 1, true);
+    assert_eq!(fixture.execute(&effects), 1);
+    assert_eq!(leader(&fixture), Some(BrokerId(2)));
     assert_eq!(
-        pair.cluster.successor(log),
+        fixture.cluster.successor(log),
         None,
         "the new leader is not shutting down"
     );
     let may_stop =
         |effect: &LeaseEffect| matches!(effect, LeaseEffect::Response { may_stop: true, .. });
-    assert!(pair.heartbeat(60, 1, true).iter().any(may_stop));
+    assert!(fixture.heartbeat(60, 1, true).iter().any(may_stop));
 }
 
 #[test]
 fn a_flapping_broker_is_on_probation_unless_a_partition_needs_it() {
     for (has_only_replica, expected) in [(false, 16_000), (true, 6_000)] {
-        let mut pair = Fixture::new();
-        pair.handle(0, LeaseInput::Lead);
+        let mut fixture = Fixture::new();
+        fixture.handle(0, LeaseInput::Lead);
         for now in [0, 2_000, 4_000] {
-            let effects = pair.heartbeat(now, 1, false);
-            assert_eq!(pair.execute(&effects), 1);
+            let effects = fixture.heartbeat(now, 1, false);
+            assert_eq!(fixture.execute(&effects), 1);
             if has_only_replica && now == 0 {
-                pair.apply(&Command::CreateTopic(NewTopic {
+                fixture.apply(&Command::CreateTopic(NewTopic {
                     name: "t".to_owned(),
                     id: TopicId([7; 16]),
                     overrides: Vec::new(),
                     assignments: vec![vec![BrokerId(1)]],
                 }));
             }
-            let effects = pair.handle(now + 1_000, LeaseInput::Tick);
-            assert_eq!(pair.execute(&effects), 1);
+            let effects = fixture.handle(now + 1_000, LeaseInput::Tick);
+            assert_eq!(fixture.execute(&effects), 1);
         }
         let unfenced_at = (6_000..20_000).step_by(500).find(|now| {
-            let effects = pair.heartbeat(*now, 1, false);
-            pair.execute(&effects) == 1
+            let effects = fixture.heartbeat(*now, 1, false);
+            fixture.execute(&effects) == 1
         });
         assert_eq!(unfenced_at, Some(expected));
     }

@@ -148,7 +148,7 @@ fn a_topic_that_was_placed_round_robin_is_rebalanced() {
     assert_eq!(excess(&cores, &round_robin(3), 1), 8.0);
     create(&mut world.cluster, round_robin(3));
     let moved = world.run(60);
-    assert!(world.started.iter().all(|it| !it.copies()));
+    assert!(world.started.iter().all(|it| !it.adds_replica()));
     let logs = world.logs();
     let placed = logs.map(|(_, it)| it.replicas.clone()).collect();
     assert_eq!((excess(&cores, &placed, 1), moved), (0.0, 48));

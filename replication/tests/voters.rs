@@ -103,7 +103,7 @@ impl Leader {
     }
 
     /// Advances time while all members except `silent` respond.
-    fn pass(&mut self, ms: u64, silent: &[u32]) {
+    fn advance_time(&mut self, ms: u64, silent: &[u32]) {
         self.now.0 += i64::try_from(ms).unwrap();
         let members: Vec<BrokerId> = self.status.membership.members().collect();
         for id in members.into_iter().filter(|id| !silent.contains(&id.0)) {
@@ -115,7 +115,7 @@ impl Leader {
         self.voters.next_step(self.now, &self.cluster, &self.status)
     }
 
-    fn call(&mut self, change: VoterChange) -> Result<VoterStep, ErrorCode> {
+    fn request(&mut self, change: VoterChange) -> Result<VoterStep, ErrorCode> {
         let step = self
             .voters
             .step_for(self.now, &self.cluster, &self.status, change);
@@ -187,7 +187,7 @@ fn only_serving_reachable_caught_up_brokers_are_chosen() {
     for disqualify in [
         |leader: &mut Leader| leader.fence(3),
         |leader: &mut Leader| leader.cordon(3, true),
-        |leader: &mut Leader| leader.pass(2_000, &[3]),
+        |leader: &mut Leader| leader.advance_time(2_000, &[3]),
         |leader: &mut Leader| {
             leader
                 .status
@@ -256,7 +256,7 @@ fn an_excluded_broker_votes_when_no_other_remains() {
     let mut leader = Leader::new(&[1, 2, 3], &[]);
     for id in [2, 3] {
         assert_eq!(
-            leader.call(VoterChange::Remove(BrokerId(id))),
+            leader.request(VoterChange::Remove(BrokerId(id))),
             Ok(demote(id))
         );
         leader.execute(MembershipChange::Demote(BrokerId(id)));
@@ -279,13 +279,13 @@ fn an_unresponsive_voter_is_replaced_after_a_long_time_only() {
     let settings = VoterSettings::default();
     let mut leader = Leader::new(&[1, 2, 3], &[4]);
     leader.fence(2);
-    leader.pass(settings.replace_after_ms - 1, &[2]);
+    leader.advance_time(settings.replace_after_ms - 1, &[2]);
     assert_eq!(leader.settle(), []);
-    leader.pass(1, &[2]);
+    leader.advance_time(1, &[2]);
     assert_eq!(leader.settle(), [promote(4), demote(2)]);
     let mut leader = Leader::new(&[1, 2, 3], &[]);
     leader.fence(2);
-    leader.pass(settings.replace_after_ms, &[2]);
+    leader.advance_time(settings.replace_after_ms, &[2]);
     assert_eq!(leader.settle(), [], "no replacement is available");
     let mut leader = Leader::new(&[1, 2, 3], &[4]);
     let no_replacement = VoterSettings {
@@ -293,7 +293,7 @@ fn an_unresponsive_voter_is_replaced_after_a_long_time_only() {
         ..settings
     };
     leader.voters = Voters::new(no_replacement);
-    leader.pass(u64::from(u32::MAX), &[2]);
+    leader.advance_time(u64::from(u32::MAX), &[2]);
     assert_eq!(leader.settle(), []);
 }
 
@@ -301,13 +301,13 @@ fn an_unresponsive_voter_is_replaced_after_a_long_time_only() {
 fn an_unregistered_voter_leaves_the_quorum() {
     let mut leader = Leader::new(&[1, 2, 3], &[4]);
     leader.unregister(2);
-    leader.pass(UNREGISTERED_MS - 1, &[2]);
+    leader.advance_time(UNREGISTERED_MS - 1, &[2]);
     assert_eq!(leader.settle(), [], "the broker may not have started yet");
-    leader.pass(1, &[2]);
+    leader.advance_time(1, &[2]);
     let removal = VoterStep::Change(MembershipChange::Remove(BrokerId(2)));
     assert_eq!(leader.settle(), [promote(4), removal]);
     leader.unregister(4);
-    leader.pass(UNREGISTERED_MS, &[4]);
+    leader.advance_time(UNREGISTERED_MS, &[4]);
     let removal = VoterStep::Change(MembershipChange::Remove(BrokerId(4)));
     assert_eq!(leader.settle(), [removal]);
 }
@@ -339,19 +339,28 @@ fn no_step_is_taken_during_a_change_or_by_a_non_leader() {
 #[test]
 fn operators_add_and_remove_voters() {
     let mut leader = Leader::new(&[1, 2, 3], &[4, 5]);
-    assert_eq!(leader.call(VoterChange::Add(BrokerId(4))), Ok(promote(4)));
+    assert_eq!(
+        leader.request(VoterChange::Add(BrokerId(4))),
+        Ok(promote(4))
+    );
     leader.execute(MembershipChange::Promote(BrokerId(4)));
     assert_eq!(leader.settle(), [], "voters above the target are kept");
-    assert_eq!(leader.call(VoterChange::Remove(BrokerId(2))), Ok(demote(2)));
+    assert_eq!(
+        leader.request(VoterChange::Remove(BrokerId(2))),
+        Ok(demote(2))
+    );
     leader.execute(MembershipChange::Demote(BrokerId(2)));
-    assert_eq!(leader.call(VoterChange::Remove(BrokerId(3))), Ok(demote(3)));
+    assert_eq!(
+        leader.request(VoterChange::Remove(BrokerId(3))),
+        Ok(demote(3))
+    );
     leader.execute(MembershipChange::Demote(BrokerId(3)));
     assert_eq!(
         leader.settle(),
         [promote(5)],
         "manually removed voters are not promoted"
     );
-    let successor = leader.call(VoterChange::Remove(BrokerId(1))).unwrap();
+    let successor = leader.request(VoterChange::Remove(BrokerId(1))).unwrap();
     assert!(matches!(successor, VoterStep::TransferLeadership(id) if id != BrokerId(1)));
 }
 
@@ -359,13 +368,13 @@ fn operators_add_and_remove_voters() {
 fn invalid_operator_requests_get_specific_errors() {
     let mut leader = Leader::new(&[1, 2, 3], &[4, 5]);
     leader.cordon(5, true);
-    let add = |leader: &mut Leader, id| leader.call(VoterChange::Add(BrokerId(id)));
+    let add = |leader: &mut Leader, id| leader.request(VoterChange::Add(BrokerId(id)));
     assert_eq!(add(&mut leader, 9), Err(ErrorCode::BrokerIdNotRegistered));
     assert_eq!(add(&mut leader, 2), Err(ErrorCode::InvalidRequest));
     assert_eq!(add(&mut leader, 5), Err(ErrorCode::InvalidRequest));
-    leader.pass(5_000, &[4]);
+    leader.advance_time(5_000, &[4]);
     assert_eq!(add(&mut leader, 4), Err(ErrorCode::InvalidRequest));
-    let remove = |leader: &mut Leader, id| leader.call(VoterChange::Remove(BrokerId(id)));
+    let remove = |leader: &mut Leader, id| leader.request(VoterChange::Remove(BrokerId(id)));
     assert_eq!(remove(&mut leader, 4), Err(ErrorCode::InvalidRequest));
     let mut single_voter = Leader::new(&[1], &[2]);
     assert_eq!(remove(&mut single_voter, 1), Err(ErrorCode::InvalidRequest));

@@ -115,17 +115,17 @@ impl SegmentTransactions {
     ///
     /// # Errors
     /// [`DecodeError`] if the input is truncated or the markers are out of order.
-    pub(crate) fn decode(from: &mut Decoder<'_>, count: usize) -> Result<Self, DecodeError> {
-        let open_from = Some(from.u64()?).filter(|first| *first != NO_OFFSET);
-        if count.saturating_mul(ENTRY_LEN) > from.remaining() {
+    pub(crate) fn decode(decoder: &mut Decoder<'_>, count: usize) -> Result<Self, DecodeError> {
+        let open_from = Some(decoder.u64()?).filter(|first| *first != NO_OFFSET);
+        if count.saturating_mul(ENTRY_LEN) > decoder.remaining() {
             return Err(DecodeError::Truncated);
         }
         let mut aborted: Vec<AbortedTransaction> = Vec::with_capacity(count);
         for _ in 0..count {
             let entry = AbortedTransaction {
-                producer: ProducerId(from.i64()?),
-                first: Offset(from.u64()?),
-                marker: Offset(from.u64()?),
+                producer: ProducerId(decoder.i64()?),
+                first: Offset(decoder.u64()?),
+                marker: Offset(decoder.u64()?),
             };
             let is_ordered = aborted.last().is_none_or(|last| last.marker < entry.marker);
             if !is_ordered || entry.first >= entry.marker {

@@ -37,9 +37,9 @@ struct Buffer<B> {
     base: Offset,
     next: Offset,
     /// The offset and the position in `bytes` after the frames that the journal took last.
-    given: (Offset, usize),
+    journal_cursor: (Offset, usize),
     /// The same for the start of the last read. The next read usually starts there or later.
-    read: Cell<(Offset, usize)>,
+    read_cursor: Cell<(Offset, usize)>,
 }
 
 impl<B: AsRef<[u8]>> Buffer<B> {
@@ -66,7 +66,7 @@ impl<B: AsRef<[u8]>> Buffer<B> {
 
     /// Returns the range of the frames from `from` on, which is empty if there are none.
     fn unjournaled(&self, from: Offset) -> Range<usize> {
-        let (run, bytes) = (self.frames(from, self.given), self.bytes.as_ref());
+        let (run, bytes) = (self.frames(from, self.journal_cursor), self.bytes.as_ref());
         let part = run.slice(bytes, from, Offset(u64::MAX), usize::MAX, false);
         part.map_or(0..0, |part| part.range)
     }
@@ -135,7 +135,7 @@ pub(crate) struct Appender<D: Disk> {
     /// Everything below is durable.
     durable: Offset,
     /// Everything below was handed to the journal, which may replay it, so it is never rolled back.
-    given: Offset,
+    journaled: Offset,
     /// Bytes of frames that were handed to the journal but are not yet written to the log.
     journaled_bytes: usize,
     /// Frames below may be read from the append buffers. They are acknowledged, so they are never
@@ -175,7 +175,7 @@ impl<D: Disk> Appender<D> {
             max_buffer,
             in_log: end.offset,
             durable: end.offset,
-            given: end.offset,
+            journaled: end.offset,
             journaled_bytes: 0,
             exposed: end.offset,
             confirmed_to: end.clone(),
@@ -242,7 +242,7 @@ impl<D: Disk> Appender<D> {
     }
 
     /// Records that all segments before `segment` are sealed and receive no more writes.
-    pub(crate) fn sealed_before(&mut self, segment: Offset) {
+    pub(crate) fn mark_sealed_before(&mut self, segment: Offset) {
         self.written.segment = segment;
         self.written.position = Position::ZERO;
         self.written_tail = Vec::new();
@@ -368,7 +368,7 @@ impl<D: Disk> Appender<D> {
 
     /// Returns the first offset that is neither durable nor handed to the journal.
     pub(crate) fn next_to_journal(&self) -> Offset {
-        self.durable.max(self.given)
+        self.durable.max(self.journaled)
     }
 
     /// Appends the frames from [`Appender::next_to_journal`] on to `out`.
@@ -385,21 +385,21 @@ impl<D: Disk> Appender<D> {
         let from = self.next_to_journal();
         for buffer in self.closed.iter_mut().chain(&mut self.open) {
             self.journaled_bytes += buffer.unjournaled(from).len();
-            buffer.given = (buffer.next, buffer.len);
+            buffer.journal_cursor = (buffer.next, buffer.len);
         }
         self.advance_journaled(self.accepted.offset);
     }
 
     /// Records that everything below `end` was handed to the journal.
     fn advance_journaled(&mut self, end: Offset) {
-        self.given = self.given.max(end);
+        self.journaled = self.journaled.max(end);
         if checks_invariants() {
             self.check();
         }
     }
 
     /// Records that all accepted frames were replayed from the journal.
-    pub(crate) fn replayed(&mut self) {
+    pub(crate) fn mark_replayed(&mut self) {
         self.advance_journaled(self.accepted.offset);
         self.journaled_bytes = self.pending_bytes;
     }
@@ -420,8 +420,8 @@ impl<D: Disk> Appender<D> {
             .find(|it| from < it.next)
             .filter(|it| it.base <= from)?;
         let bytes = buffer.bytes.as_ref();
-        let part = select(bytes, &buffer.frames(from, buffer.read.get()))?;
-        buffer.read.set((part.base, part.range.start));
+        let part = select(bytes, &buffer.frames(from, buffer.read_cursor.get()))?;
+        buffer.read_cursor.set((part.base, part.range.start));
         let page = self.disk.copy(&bytes[part.range.clone()]);
         let range = 0..part.range.len();
         Some((page, Run { range, ..part }))
@@ -465,14 +465,14 @@ impl<D: Disk> Appender<D> {
 
     /// Everything below was handed to the journal.
     pub(crate) const fn journaled(&self) -> Offset {
-        self.given
+        self.journaled
     }
 
     /// End of the frames that are in immutable pages.
     pub(crate) fn submitted(&self) -> Offset {
         let in_flight_end = self.in_flight.as_ref().map(|write| write.next);
         let in_flight_end = in_flight_end.unwrap_or(self.written.offset);
-        in_flight_end.max(self.given)
+        in_flight_end.max(self.journaled)
     }
 
     /// Returns the last partial device block of the written data.
@@ -573,8 +573,8 @@ impl<D: Disk> Appender<D> {
             len: filled,
             base: offset,
             next: offset,
-            given: (offset, filled),
-            read: Cell::new((offset, filled)),
+            journal_cursor: (offset, filled),
+            read_cursor: Cell::new((offset, filled)),
         }
     }
 

@@ -64,7 +64,7 @@ pub(crate) struct Stretch<D: Disk> {
     /// The size of the frame after the last one, if its header was read.
     pub(crate) next_frame_len: Option<usize>,
     /// The read-ahead reservation, which [`Cache::record_use`] releases.
-    pub(crate) ahead: Cell<Option<ReadAheadReservation>>,
+    pub(crate) reservation: Cell<Option<ReadAheadReservation>>,
     /// The number of times the stretch was read to its end.
     pub(crate) passes: Cell<u64>,
 }
@@ -111,10 +111,10 @@ impl Drop for ReadAheadReservation {
 pub(crate) struct Cache<D: Disk> {
     stretches: RefCell<Lru<BlockKey, Rc<Stretch<D>>>>,
     loading: RefCell<BTreeMap<BlockKey, Rc<Watch>>>,
-    ahead: Rc<Cell<usize>>,
+    read_ahead_bytes: Rc<Cell<usize>>,
     /// The bytes that readers must read before read-ahead resumes.
     read_ahead_pause: Rc<Cell<usize>>,
-    scanned: RefCell<Scanned<D>>,
+    scanned: RefCell<ScannedStretches<D>>,
     memory_pressure: Rc<MemoryPressureSignal>,
     limit: Cell<usize>,
     /// The bytes that remote data uses.
@@ -127,7 +127,7 @@ pub(crate) struct Cache<D: Disk> {
 
 /// Stretches in the order in which they were first read to the end. Some may since have been
 /// evicted or read again.
-struct Scanned<D: Disk> {
+struct ScannedStretches<D: Disk> {
     stretches: VecDeque<(Weak<Stretch<D>>, usize)>,
     bytes: usize,
     part: ScannedPart,
@@ -135,7 +135,7 @@ struct Scanned<D: Disk> {
 
 /// Whether the caller must load the blocks or wait for another task's load.
 pub(crate) enum LoadOrWait<D: Disk> {
-    Load(Loading<D>),
+    Load(LoadClaim<D>),
     Wait(crate::watch::Changed),
 }
 
@@ -144,9 +144,9 @@ impl<D: Disk> Cache<D> {
         Self {
             stretches: RefCell::new(Lru::new(limit as u64)),
             loading: RefCell::default(),
-            ahead: Rc::default(),
+            read_ahead_bytes: Rc::default(),
             read_ahead_pause: Rc::default(),
-            scanned: RefCell::new(Scanned {
+            scanned: RefCell::new(ScannedStretches {
                 stretches: VecDeque::new(),
                 bytes: 0,
                 part: ScannedPart::for_limit(limit),
@@ -223,7 +223,7 @@ impl<D: Disk> Cache<D> {
     pub(crate) fn record_use(&self, stretch: &Rc<Stretch<D>>, next: Offset, max_bytes: usize) {
         let is_fully_read = stretch.ends_at(next);
         if (is_fully_read || max_bytes >= stretch.page.as_ref().len() / 2)
-            && let Some(reservation) = stretch.ahead.take()
+            && let Some(reservation) = stretch.reservation.take()
         {
             reservation.release();
         }
@@ -258,7 +258,7 @@ impl<D: Disk> Cache<D> {
 
     /// Claims the load of the blocks from `first` to `end`, or waits if `first` is already being
     /// loaded. None of the following blocks may be cached or loading.
-    pub(crate) fn turn(self: &Rc<Self>, first: BlockKey, end: usize) -> LoadOrWait<D> {
+    pub(crate) fn load_or_wait(self: &Rc<Self>, first: BlockKey, end: usize) -> LoadOrWait<D> {
         let mut loading = self.loading.borrow_mut();
         if let Some(watch) = loading.get(&first) {
             return LoadOrWait::Wait(watch.changed());
@@ -268,7 +268,7 @@ impl<D: Disk> Cache<D> {
         for number in numbers.clone() {
             loading.insert(BlockKey { number, ..first }, Rc::clone(&watch));
         }
-        LoadOrWait::Load(Loading {
+        LoadOrWait::Load(LoadClaim {
             cache: Rc::clone(self),
             first,
             numbers,
@@ -279,11 +279,14 @@ impl<D: Disk> Cache<D> {
     /// Reserves `bytes` for read-ahead. Returns `None` if too much read-ahead data is still
     /// unrequested, because more would evict that data before it is used, or if read-ahead is paused.
     pub(crate) fn reserve_ahead(&self, bytes: usize) -> Option<ReadAheadReservation> {
-        let total = self.ahead.get() + bytes;
+        let total = self.read_ahead_bytes.get() + bytes;
         (total <= self.local_limit() / READ_AHEAD_DIVISOR && self.read_ahead_pause.get() == 0).then(
             || {
-                self.ahead.set(total);
-                let (total, pause) = (Rc::clone(&self.ahead), Rc::clone(&self.read_ahead_pause));
+                self.read_ahead_bytes.set(total);
+                let (total, pause) = (
+                    Rc::clone(&self.read_ahead_bytes),
+                    Rc::clone(&self.read_ahead_pause),
+                );
                 ReadAheadReservation {
                     total,
                     pause,
@@ -345,14 +348,14 @@ impl<D: Disk> Cache<D> {
 
 /// An exclusive claim to load some blocks. If it is dropped before completion, the next waiter
 /// loads them.
-pub(crate) struct Loading<D: Disk> {
+pub(crate) struct LoadClaim<D: Disk> {
     cache: Rc<Cache<D>>,
     first: BlockKey,
     numbers: Range<usize>,
     watch: Rc<Watch>,
 }
 
-impl<D: Disk> Loading<D> {
+impl<D: Disk> LoadClaim<D> {
     pub(crate) fn complete(self, stretch: Rc<Stretch<D>>) {
         let bytes = stretch.page.as_ref().len();
         if self
@@ -360,7 +363,7 @@ impl<D: Disk> Loading<D> {
             .scanned
             .borrow_mut()
             .part
-            .loaded(self.first, bytes)
+            .record_load(self.first, bytes)
         {
             self.cache.memory_pressure.notify();
         }
@@ -370,7 +373,7 @@ impl<D: Disk> Loading<D> {
     }
 }
 
-impl<D: Disk> Drop for Loading<D> {
+impl<D: Disk> Drop for LoadClaim<D> {
     fn drop(&mut self) {
         let mut loading = self.cache.loading.borrow_mut();
         for number in self.numbers.clone() {
@@ -404,7 +407,7 @@ mod tests {
 
     /// Loads cache blocks that are each one device block long.
     fn load(cache: &Rc<Cache<MemoryDisk>>, numbers: Range<usize>) -> Rc<Stretch<MemoryDisk>> {
-        let LoadOrWait::Load(loading) = cache.turn(key(numbers.start), numbers.end) else {
+        let LoadOrWait::Load(loading) = cache.load_or_wait(key(numbers.start), numbers.end) else {
             panic!("no other load is in progress")
         };
         let disk = MemoryDisk::new(1);
@@ -417,7 +420,7 @@ mod tests {
             start: Position::ZERO,
             end: end_of(numbers.end - 1),
             next_frame_len: None,
-            ahead: Cell::default(),
+            reservation: Cell::default(),
             passes: Cell::default(),
         });
         loading.complete(Rc::clone(&stretch));
@@ -451,12 +454,12 @@ mod tests {
     #[test]
     fn loading_a_range_loads_each_of_its_blocks() {
         let cache = cache();
-        let loading = cache.turn(key(0), 3);
+        let loading = cache.load_or_wait(key(0), 3);
         assert!(cache.is_cached_or_loading(key(2), end_of(2)));
-        assert!(matches!(cache.turn(key(1), 2), LoadOrWait::Wait(_)));
+        assert!(matches!(cache.load_or_wait(key(1), 2), LoadOrWait::Wait(_)));
         drop(loading);
         assert!(!cache.is_cached_or_loading(key(2), end_of(2)));
-        assert!(matches!(cache.turn(key(1), 2), LoadOrWait::Load(_)));
+        assert!(matches!(cache.load_or_wait(key(1), 2), LoadOrWait::Load(_)));
     }
 
     #[test]
@@ -479,21 +482,23 @@ mod tests {
         let half = cache.reserve_ahead(LIMIT / 2);
         assert!(half.is_some() && cache.reserve_ahead(1).is_none());
         let stretch = load(&cache, 0..1);
-        stretch.ahead.set(half);
+        stretch.reservation.set(half);
         assert!(cache.reserve_ahead(1).is_none());
         cache.record_use(&stretch, Offset::ZERO, BLOCK_LEN);
         let second = cache.reserve_ahead(LIMIT / 2);
         let stretch = load(&cache, 1..2);
-        stretch.ahead.set(second);
+        stretch.reservation.set(second);
         drop(stretch);
         cache.evict_log(1);
-        assert_eq!(cache.ahead.get(), 0);
+        assert_eq!(cache.read_ahead_bytes.get(), 0);
     }
 
     #[test]
     fn evicted_read_ahead_pauses_read_ahead() {
         let cache = cache();
-        load(&cache, 0..1).ahead.set(cache.reserve_ahead(BLOCK_LEN));
+        load(&cache, 0..1)
+            .reservation
+            .set(cache.reserve_ahead(BLOCK_LEN));
         load(&cache, 1..65);
         for number in 100..100 + PAUSE_PER_WASTED_BYTE {
             assert!(cache.reserve_ahead(1).is_none());

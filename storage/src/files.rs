@@ -11,13 +11,13 @@ use std::rc::Rc;
 
 /// How a log file is accessed. Each mode has its own handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Use {
+pub(crate) enum AccessMode {
     Read,
     WriteEach,
     WriteOnSync,
 }
 
-impl Use {
+impl AccessMode {
     const fn mode(self) -> OpenMode {
         match self {
             Self::Read => OpenMode::Read,
@@ -45,16 +45,16 @@ impl SegmentKey {
             base: Offset(0),
             version: 0,
         };
-        let greatest = Self {
+        let max = Self {
             log,
             base: Offset(u64::MAX),
             version: u32::MAX,
         };
-        RangeInclusive::new(min, greatest)
+        RangeInclusive::new(min, max)
     }
 }
 
-type Handles<D> = Lru<(SegmentKey, Use), Rc<<D as Disk>::File>>;
+type Handles<D> = Lru<(SegmentKey, AccessMode), Rc<<D as Disk>::File>>;
 
 /// An LRU cache of open segment files.
 pub(crate) struct Files<D: Disk> {
@@ -75,7 +75,7 @@ impl<D: Disk> Files<D> {
     }
 
     /// The segment's file, if it is open.
-    pub(crate) fn find(&self, key: SegmentKey, access: Use) -> Option<Rc<D::File>> {
+    pub(crate) fn find(&self, key: SegmentKey, access: AccessMode) -> Option<Rc<D::File>> {
         self.open.borrow_mut().find(&(key, access))
     }
 
@@ -84,7 +84,7 @@ impl<D: Disk> Files<D> {
         &self,
         disk: &D,
         key: SegmentKey,
-        access: Use,
+        access: AccessMode,
         path: &Path,
     ) -> Result<Rc<D::File>, DiskError> {
         let file = Rc::new(disk.open(path, access.mode()).await?);
@@ -98,14 +98,18 @@ impl<D: Disk> Files<D> {
     /// whether any is still in use.
     pub(crate) fn close(&self, key: SegmentKey) -> bool {
         let mut open = self.open.borrow_mut();
-        [Use::Read, Use::WriteEach, Use::WriteOnSync]
-            .into_iter()
-            .filter_map(|access| open.remove(&(key, access)))
-            .any(|file| Rc::strong_count(&file) > 1)
+        [
+            AccessMode::Read,
+            AccessMode::WriteEach,
+            AccessMode::WriteOnSync,
+        ]
+        .into_iter()
+        .filter_map(|access| open.remove(&(key, access)))
+        .any(|file| Rc::strong_count(&file) > 1)
     }
 
     /// Drops the segment's cached handle for one access mode.
-    pub(crate) fn close_handle(&self, key: SegmentKey, access: Use) {
+    pub(crate) fn close_handle(&self, key: SegmentKey, access: AccessMode) {
         self.open.borrow_mut().remove(&(key, access));
     }
 
@@ -114,6 +118,6 @@ impl<D: Disk> Files<D> {
         let (first, last) = SegmentKey::all_of(log).into_inner();
         self.open
             .borrow_mut()
-            .remove_range((first, Use::Read)..=(last, Use::WriteOnSync));
+            .remove_range((first, AccessMode::Read)..=(last, AccessMode::WriteOnSync));
     }
 }

@@ -112,27 +112,32 @@ impl Footer {
         }
     }
 
-    fn decode_body(from: &mut Decoder<'_>, has_transactions: bool) -> Result<Self, DecodeError> {
-        let counts = [from.u32()?, from.u32()?, from.u32()?, from.u32()?];
+    fn decode_body(decoder: &mut Decoder<'_>, has_transactions: bool) -> Result<Self, DecodeError> {
+        let counts = [
+            decoder.u32()?,
+            decoder.u32()?,
+            decoder.u32()?,
+            decoder.u32()?,
+        ];
         let [index, epochs, producers, aborted] = counts.map(|count| count as usize);
-        let (base, next) = (Offset(from.u64()?), Offset(from.u64()?));
-        let fits = index.saturating_mul(INDEX_ENTRY_LEN) <= from.remaining()
-            && epochs.saturating_mul(EPOCH_LEN) <= from.remaining();
+        let (base, next) = (Offset(decoder.u64()?), Offset(decoder.u64()?));
+        let fits = index.saturating_mul(INDEX_ENTRY_LEN) <= decoder.remaining()
+            && epochs.saturating_mul(EPOCH_LEN) <= decoder.remaining();
         if !fits {
             return Err(DecodeError::Truncated);
         }
         let entries = (0..index)
-            .map(|_| index_entry(from))
+            .map(|_| index_entry(decoder))
             .collect::<Result<_, _>>()?;
         let starts = (0..epochs)
-            .map(|_| epoch_start(from))
+            .map(|_| epoch_start(decoder))
             .collect::<Result<_, _>>()?;
-        let producers = from.bytes(producers)?.to_vec();
+        let producers = decoder.bytes(producers)?.to_vec();
         let transactions = match has_transactions {
-            true => SegmentTransactions::decode(from, aborted)?,
+            true => SegmentTransactions::decode(decoder, aborted)?,
             false => SegmentTransactions::default(),
         };
-        if from.remaining() != 0 {
+        if decoder.remaining() != 0 {
             return Err(DecodeError::Content("trailing bytes after the last part"));
         }
         let index = Index::from_entries(entries);
@@ -220,20 +225,20 @@ impl Trailer {
             return Err(DecodeError::Truncated);
         }
         check_seal(block, TRAILER_MAGIC, seed)?;
-        let mut from = Decoder::new(&block[CHECKSUMMED_FROM..]);
+        let mut decoder = Decoder::new(&block[CHECKSUMMED_FROM..]);
         let trailer = Self {
-            base: Offset(from.u64()?),
-            next: Offset(from.u64()?),
-            data_end: Position(from.u64()?),
-            footer_at: Position(from.u64()?),
-            footer_len: from.u32()?,
-            last_epoch: LeaderEpoch(from.u32()?),
-            max_timestamp: Timestamp(from.i64()?),
-            sealed_at: Timestamp(from.i64()?),
-            compacted_to: Offset(from.u64()?),
-            created: Timestamp(from.i64()?),
+            base: Offset(decoder.u64()?),
+            next: Offset(decoder.u64()?),
+            data_end: Position(decoder.u64()?),
+            footer_at: Position(decoder.u64()?),
+            footer_len: decoder.u32()?,
+            last_epoch: LeaderEpoch(decoder.u32()?),
+            max_timestamp: Timestamp(decoder.i64()?),
+            sealed_at: Timestamp(decoder.i64()?),
+            compacted_to: Offset(decoder.u64()?),
+            created: Timestamp(decoder.i64()?),
         };
-        let padding = &block[BLOCK_LEN - from.remaining()..];
+        let padding = &block[BLOCK_LEN - decoder.remaining()..];
         if padding.iter().any(|&byte| byte != 0) {
             return Err(DecodeError::Content("the trailer's padding is not zero"));
         }
@@ -250,12 +255,12 @@ impl Trailer {
         let end = at
             .checked_add(u64::from(self.footer_len))
             .and_then(|e| e.checked_add(block));
-        let placed = at % block == 0
+        let fits_file = at % block == 0
             && data_end <= at
             && at - data_end < block
             && self.footer_len <= MAX_FOOTER_LEN
             && end == Some(file_len);
-        if !placed {
+        if !fits_file {
             return Err(DecodeError::Content("the trailer does not fit the file"));
         }
         if self.next < self.base {
@@ -281,11 +286,11 @@ fn put_index_entry(out: &mut Vec<u8>, entry: &IndexEntry) {
     out.extend(entry.max_timestamp.0.to_le_bytes());
 }
 
-fn index_entry(from: &mut Decoder<'_>) -> Result<IndexEntry, DecodeError> {
+fn index_entry(decoder: &mut Decoder<'_>) -> Result<IndexEntry, DecodeError> {
     Ok(IndexEntry {
-        offset: Offset(from.u64()?),
-        position: Position(from.u64()?),
-        max_timestamp: Timestamp(from.i64()?),
+        offset: Offset(decoder.u64()?),
+        position: Position(decoder.u64()?),
+        max_timestamp: Timestamp(decoder.i64()?),
     })
 }
 
@@ -299,12 +304,12 @@ pub(crate) fn put_epochs(out: &mut Vec<u8>, epochs: &LeaderEpochs) {
 }
 
 /// Reads one epoch that [`put_epochs`] wrote.
-pub(crate) fn epoch_start(from: &mut Decoder<'_>) -> Result<EpochStart, DecodeError> {
-    let epoch = LeaderEpoch(from.u32()?);
-    from.u32()?;
+pub(crate) fn epoch_start(decoder: &mut Decoder<'_>) -> Result<EpochStart, DecodeError> {
+    let epoch = LeaderEpoch(decoder.u32()?);
+    decoder.u32()?;
     Ok(EpochStart {
         epoch,
-        start: Offset(from.u64()?),
+        start: Offset(decoder.u64()?),
     })
 }
 
@@ -317,11 +322,11 @@ pub(crate) fn seal(bytes: &mut [u8], magic: u32, seed: u32) {
 
 /// Verifies the magic and checksum written by [`seal`].
 pub(crate) fn check_seal(bytes: &[u8], magic: u32, seed: u32) -> Result<(), DecodeError> {
-    let mut from = Decoder::new(bytes);
-    if from.u32()? != magic {
+    let mut decoder = Decoder::new(bytes);
+    if decoder.u32()? != magic {
         return Err(DecodeError::Magic);
     }
-    let checksum = from.u32()?;
+    let checksum = decoder.u32()?;
     match crc32c::crc32c_append(seed, &bytes[CHECKSUMMED_FROM..]) == checksum {
         true => Ok(()),
         false => Err(DecodeError::Checksum),

@@ -60,7 +60,7 @@ impl Run {
 
 impl Run {
     /// Returns the frames of this run that extend past `end`, if any.
-    pub(crate) fn behind(self, bytes: &[u8], end: Option<Offset>) -> Option<Self> {
+    pub(crate) fn frames_past(self, bytes: &[u8], end: Option<Offset>) -> Option<Self> {
         match end {
             Some(end) if end > self.base => {
                 self.slice(bytes, end, Offset(u64::MAX), usize::MAX, true)

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn mutations_of_transaction_state() {
+    fn mutated_transaction_state_never_panics() {
         let [snapshot, footer_bytes] = with_transactions();
         assert!(
             producers::decode(&snapshot).is_ok(),

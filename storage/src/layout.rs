@@ -73,8 +73,8 @@ pub(crate) const CHECKPOINT_FILE: &str = "checkpoint.clean";
 /// Parses a file name that consists of an offset and `suffix`.
 pub(crate) fn offset_in(name: &str, suffix: &str) -> Option<Offset> {
     let digits = name.strip_suffix(suffix)?;
-    let plain = digits.len() == OFFSET_DIGITS && digits.bytes().all(|b| b.is_ascii_digit());
-    plain.then(|| digits.parse().ok()).flatten()
+    let is_canonical = digits.len() == OFFSET_DIGITS && digits.bytes().all(|b| b.is_ascii_digit());
+    is_canonical.then(|| digits.parse().ok()).flatten()
 }
 
 /// The directory of a log below the data directory `root`.

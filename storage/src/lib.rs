@@ -46,21 +46,23 @@ mod tiered_transfer;
 mod watch;
 
 pub use aborted::AbortedTransaction;
-pub use compaction::{CleanedRange, Compacted, Due, RangeCleaner, RangeScan, TombstoneRules};
+pub use compaction::{
+    CleanedRange, CompactionResult, CompactionUrgency, RangeCleaner, RangeScan, TombstoneRules,
+};
 pub use decoder::DecodeError;
 pub use error::{AppendError, ChangeError, Latch, LogProblem, OpenError, ReadError};
 pub use frame_headers::find_frame_headers;
 pub use high_watermarks::HighWatermarks;
 pub use index::IndexEntry;
 pub use journal::{
-    JournalDrained, JournalGrowth, JournalPlan, JournalReport, JournalStats, SharedJournal,
+    JournalDrainReport, JournalGrowth, JournalPlan, JournalReport, JournalStats, SharedJournal,
 };
 pub use layout::{LOGS_DIR, MOVING_SUFFIX, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{
     Appended, Backlog, Block, CacheLoan, CopiedMove, CopyRequest, FrameRun, Log, LogEnds, LogMove,
-    LogStats, MAX_WRITE_DELAY, Maintained, MoveProgress, PausedMove, ReplicaSource, Replicas,
-    TieredStart, TruncationBackup,
+    LogStats, MAX_WRITE_DELAY, MaintenanceReport, MoveProgress, PausedMove, ReplicaSource,
+    Replicas, TieredStart, TruncationBackup,
 };
 pub use lost_file::LostRange;
 pub use millrace_model::EpochStart;

@@ -34,7 +34,7 @@ pub struct LostRange {
     /// Bytes that could not be read.
     pub bytes: u64,
     /// When they were skipped.
-    pub skipped: Timestamp,
+    pub skipped_at: Timestamp,
 }
 
 /// Encodes the whole file.
@@ -52,7 +52,7 @@ pub(crate) fn encode(lost: &[LostRange], seed: u32) -> Vec<u8> {
         ] {
             out.extend(number.to_le_bytes());
         }
-        out.extend(range.skipped.0.to_le_bytes());
+        out.extend(range.skipped_at.0.to_le_bytes());
     }
     seal(&mut out, MAGIC, seed);
     out
@@ -67,16 +67,16 @@ pub(crate) fn decode(bytes: &[u8], seed: u32) -> Result<Vec<LostRange>, DecodeEr
     let content = bytes.get(..len).filter(|content| content.len() >= HEAD_LEN);
     let content = content.ok_or(DecodeError::Truncated)?;
     check_seal(content, MAGIC, seed)?;
-    let mut from = Decoder::new(&content[HEAD_LEN..]);
-    let mut lost = Vec::with_capacity(from.remaining() / ENTRY_LEN);
-    while from.remaining() > 0 {
+    let mut decoder = Decoder::new(&content[HEAD_LEN..]);
+    let mut lost = Vec::with_capacity(decoder.remaining() / ENTRY_LEN);
+    while decoder.remaining() > 0 {
         lost.push(LostRange {
-            from: Offset(from.u64()?),
-            to: Offset(from.u64()?),
-            segment: Offset(from.u64()?),
-            position: Position(from.u64()?),
-            bytes: from.u64()?,
-            skipped: Timestamp(from.i64()?),
+            from: Offset(decoder.u64()?),
+            to: Offset(decoder.u64()?),
+            segment: Offset(decoder.u64()?),
+            position: Position(decoder.u64()?),
+            bytes: decoder.u64()?,
+            skipped_at: Timestamp(decoder.i64()?),
         });
     }
     match lost.iter().all(|range| range.from < range.to) {
@@ -97,7 +97,7 @@ mod tests {
             segment: Offset(5),
             position: Position(4096),
             bytes: 208,
-            skipped: Timestamp(7),
+            skipped_at: Timestamp(7),
         }];
         let bytes = encode(&lost, 1);
         assert_eq!(bytes.len(), 64);

@@ -40,20 +40,20 @@ impl AppendPlan {
             staged.copy_from_slice(frame);
             self.appender.commit(frame.len(), self.next);
         }
-        let declared = WriteHeaderState {
+        let header_state = WriteHeaderState {
             epoch: LeaderEpoch(0),
             log_start: Offset::ZERO,
             now: Timestamp(1_700_000_000_000),
         };
         let mut bytes = 0;
-        while let Some(write) = self.appender.next_write(&declared) {
+        while let Some(write) = self.appender.next_write(&header_state) {
             bytes += write.page.as_ref().len();
             self.appender.complete();
             self.appender.advance_in_log(write.next);
         }
         if self.appender.accepted().position.0 >= SEGMENT_LEN {
             self.appender.begin_segment();
-            self.appender.sealed_before(self.next);
+            self.appender.mark_sealed_before(self.next);
         }
         bytes
     }
@@ -75,7 +75,7 @@ impl IndexLookup {
         let mut index = Index::default();
         for block in 0..blocks {
             let position = Position::ZERO.plus(block * BLOCK_SPACING);
-            index.record_boundary(position, Offset((block * RECORDS) as u64));
+            index.record_boundary(position, Offset((block * RECORDS_PER_BLOCK) as u64));
             index.record_timestamp(Timestamp(block as i64));
         }
         let end = Position::ZERO.plus(blocks * BLOCK_SPACING);
@@ -85,7 +85,7 @@ impl IndexLookup {
     /// Returns the total number of records.
     #[must_use]
     pub fn records(&self) -> u64 {
-        (self.index.entries().len() * RECORDS) as u64
+        (self.index.entries().len() * RECORDS_PER_BLOCK) as u64
     }
 
     /// Returns the number of the block that contains `offset`.
@@ -97,7 +97,7 @@ impl IndexLookup {
 }
 
 /// The number of 1 KiB records in a block.
-const RECORDS: usize = BLOCK_SPACING >> 10;
+const RECORDS_PER_BLOCK: usize = BLOCK_SPACING >> 10;
 
 #[cfg(test)]
 mod tests {
@@ -120,7 +120,10 @@ mod tests {
     fn every_record_is_found_in_its_block() {
         let lookup = IndexLookup::of_blocks(10);
         for offset in 0..lookup.records() {
-            assert_eq!(lookup.find(offset), Some(offset as usize / RECORDS));
+            assert_eq!(
+                lookup.find(offset),
+                Some(offset as usize / RECORDS_PER_BLOCK)
+            );
         }
     }
 }

@@ -126,7 +126,7 @@ pub async fn inspect<D: Disk>(
         .filter_map(|e| segment_base(&e.name))
         .collect();
     bases.sort_unstable();
-    let mut check = Inspection {
+    let mut inspection = Inspection {
         shared,
         dir,
         seed: id.checksum_seed(),
@@ -134,18 +134,18 @@ pub async fn inspect<D: Disk>(
         summary: Summary::default(),
     };
     if entries.iter().any(|e| e.name == START_FILE) {
-        check.start_file().await?;
+        inspection.start_file().await?;
     }
     let mut rest = &bases[..];
     while let Some((&base, following)) = rest.split_first() {
-        let merged_count = check.segment(base, following).await?;
+        let merged_count = inspection.segment(base, following).await?;
         let (left_over, next) = following.split_at(merged_count);
         for &base in left_over {
-            (check.visit)(&segment_name(base), Finding::Superseded);
+            (inspection.visit)(&segment_name(base), Finding::Superseded);
         }
         rest = next;
     }
-    Ok(check.summary)
+    Ok(inspection.summary)
 }
 
 struct Inspection<'a, D: Disk> {
@@ -179,7 +179,7 @@ impl<D: Disk> Inspection<'_, D> {
                     },
                 );
             }
-            Err(error) => self.problem(START_FILE, Position::ZERO, error.to_string()),
+            Err(error) => self.report_problem(START_FILE, Position::ZERO, error.to_string()),
         }
         Ok(())
     }
@@ -223,9 +223,12 @@ impl<D: Disk> Inspection<'_, D> {
             .await?;
         let (position, next) = (scanned.scanner.position(), scanned.scanner.expected());
         match trailer {
-            Some(trailer) => self.sealed(&name, &file, &trailer, next, position).await?,
+            Some(trailer) => {
+                self.inspect_footer(&name, &file, &trailer, next, position)
+                    .await?
+            }
             None if next_base.is_some() => {
-                self.problem(&name, position, format!("not sealed: {}", scanned.stop));
+                self.report_problem(&name, position, format!("not sealed: {}", scanned.stop));
             }
             None => {
                 let trailing = self
@@ -237,7 +240,7 @@ impl<D: Disk> Inspection<'_, D> {
                         "{}, but the write at {at} records that all offsets below {durable} are durable",
                         scanned.stop
                     );
-                    self.problem(&name, position, reason);
+                    self.report_problem(&name, position, reason);
                 }
                 let (stop, torn) = (scanned.stop, trailing.has_data);
                 (self.visit)(
@@ -254,7 +257,7 @@ impl<D: Disk> Inspection<'_, D> {
         let end = limit.unwrap_or(next);
         if let Some(next_base) = next_base.filter(|next_base| *next_base != end) {
             let reason = format!("ends at offset {end}, the next segment begins at {next_base}");
-            self.problem(&name, position, reason);
+            self.report_problem(&name, position, reason);
         }
         Ok(merged_count)
     }
@@ -276,7 +279,7 @@ impl<D: Disk> Inspection<'_, D> {
         Ok(Trailer::decode(page.as_ref(), self.seed, base, file_len).ok())
     }
 
-    async fn sealed(
+    async fn inspect_footer(
         &mut self,
         name: &str,
         file: &D::File,
@@ -286,7 +289,7 @@ impl<D: Disk> Inspection<'_, D> {
     ) -> Result<(), DiskError> {
         if next != trailer.next {
             let reason = format!("the data ends at offset {next}, not at {}", trailer.next);
-            self.problem(name, position, reason);
+            self.report_problem(name, position, reason);
         }
         let page = file
             .read_at(trailer.footer_at.0, trailer.footer_len as usize)
@@ -311,13 +314,13 @@ impl<D: Disk> Inspection<'_, D> {
                 },
             ),
             (Err(error), _) | (_, Err(error)) => {
-                self.problem(name, trailer.footer_at, format!("footer: {error}"));
+                self.report_problem(name, trailer.footer_at, format!("footer: {error}"));
             }
         }
         Ok(())
     }
 
-    fn problem(&mut self, name: &str, position: Position, reason: String) {
+    fn report_problem(&mut self, name: &str, position: Position, reason: String) {
         self.summary.problems += 1;
         (self.visit)(name, Finding::Problem { position, reason });
     }

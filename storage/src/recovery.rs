@@ -45,7 +45,7 @@ pub(crate) enum Decision {
     /// The segment ends cleanly; nothing to do.
     Keep,
     /// The tail was not yet durable and is truncated.
-    Cut,
+    Truncate,
     /// All data is present; only the footer must be rebuilt.
     Reseal,
     /// Acknowledged data is damaged or missing. The files are left unchanged, and only earlier data
@@ -65,16 +65,16 @@ pub(crate) fn decide(finding: &Finding) -> Decision {
         finding.trailing.confirms,
         finding.trailing.has_data,
     ) {
-        _ if finding.truncation == Truncation::Reached => Decision::Cut,
+        _ if finding.truncation == Truncation::Reached => Decision::Truncate,
         _ if finding.truncation == Truncation::Short => Decision::Reject,
         (Some(true), _, _, _) => Decision::Reseal,
         (Some(false), _, _, _) => Decision::Reject,
         (None, ..) if finding.trailing.is_unreadable => Decision::Reject,
         (None, _, Some(_), _) => Decision::Reject,
         (None, Stop::EndOfFile | Stop::Zeros, None, false) => Decision::Keep,
-        (None, Stop::EndOfFile | Stop::Zeros, None, true) => Decision::Cut,
+        (None, Stop::EndOfFile | Stop::Zeros, None, true) => Decision::Truncate,
         (None, Stop::Invalid(_) | Stop::NotContinuation { .. } | Stop::Length, None, _) => {
-            Decision::Cut
+            Decision::Truncate
         }
     }
 }
@@ -120,12 +120,12 @@ mod tests {
     fn recovery_of_the_last_segment() {
         assert_eq!(last(Stop::EndOfFile, false, false), Decision::Keep);
         assert_eq!(last(Stop::Zeros, false, false), Decision::Keep);
-        assert_eq!(last(Stop::Zeros, true, false), Decision::Cut);
+        assert_eq!(last(Stop::Zeros, true, false), Decision::Truncate);
         assert_eq!(last(Stop::Zeros, true, true), Decision::Reject);
-        assert_eq!(last(Stop::Length, false, false), Decision::Cut);
+        assert_eq!(last(Stop::Length, false, false), Decision::Truncate);
         assert_eq!(
             last(Stop::Invalid(FrameError::Checksum), true, false),
-            Decision::Cut
+            Decision::Truncate
         );
         assert_eq!(
             last(Stop::Invalid(FrameError::Checksum), true, true),
@@ -153,7 +153,7 @@ mod tests {
             },
             truncation: Truncation::Reached,
         };
-        assert_eq!(decide(&finding), Decision::Cut);
+        assert_eq!(decide(&finding), Decision::Truncate);
         let short = Finding {
             truncation: Truncation::Short,
             trailing: TrailingData::default(),

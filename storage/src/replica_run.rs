@@ -76,7 +76,7 @@ impl ReplicaRun {
         }
         let (seed, mut epochs) = (id.checksum_seed(), Vec::<EpochStart>::new());
         let mut bounds: Option<(Offset, Offset)> = None;
-        let mut frames = Frames::new(&chunks, len);
+        let mut frames = FrameCursor::new(&chunks, len);
         while frames.remaining > 0 {
             let header = frames.header(seed)?;
             if header.len() > frames.remaining {
@@ -99,7 +99,7 @@ impl ReplicaRun {
                 _ => epochs.push(EpochStart { epoch, start }),
             }
             bounds = Some((base, header.next_offset()));
-            frames.pass(header.len());
+            frames.advance(header.len());
         }
         let (base, end) = bounds.ok_or(ReplicaError::Length(len))?;
         Ok(Self {
@@ -142,13 +142,13 @@ impl ReplicaRun {
     }
 
     /// Returns a cursor over the frames.
-    pub(crate) fn frames(&self) -> Frames<'_> {
-        Frames::new(&self.chunks, self.len)
+    pub(crate) fn frames(&self) -> FrameCursor<'_> {
+        FrameCursor::new(&self.chunks, self.len)
     }
 }
 
 /// A cursor over chunks that contain frames.
-pub(crate) struct Frames<'a> {
+pub(crate) struct FrameCursor<'a> {
     chunks: &'a [Bytes],
     /// Bytes consumed from the first chunk.
     consumed: usize,
@@ -156,7 +156,7 @@ pub(crate) struct Frames<'a> {
     remaining: usize,
 }
 
-impl<'a> Frames<'a> {
+impl<'a> FrameCursor<'a> {
     fn new(chunks: &'a [Bytes], remaining: usize) -> Self {
         let consumed = 0;
         Self {
@@ -191,7 +191,7 @@ impl<'a> Frames<'a> {
     }
 
     /// Advances by `len` bytes.
-    pub(crate) fn pass(&mut self, len: usize) {
+    pub(crate) fn advance(&mut self, len: usize) {
         self.remaining -= len;
         self.consumed += len;
         while let Some(first) = self.chunks.first()

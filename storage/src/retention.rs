@@ -20,13 +20,13 @@ pub(crate) struct SegmentProperties {
 
 /// The result of a retention check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub(crate) struct Expired {
+pub(crate) struct ExpiredSegments {
     /// The number of oldest segments to delete.
     pub(crate) segments: usize,
     /// Whether the active segment has also expired and must be sealed first.
     pub(crate) seal_last: bool,
     /// The reason for deleting the segments that are not below the log start offset.
-    pub(crate) why: DeletionCause,
+    pub(crate) cause: DeletionCause,
 }
 
 /// The retention limits that caused a deletion.
@@ -57,11 +57,11 @@ pub(crate) fn expired(
     segments: impl ExactSizeIterator<Item = SegmentProperties> + Clone,
     settings: &TopicSettings,
     log_start: Offset,
-    keep_from: Offset,
+    retain_from: Offset,
     now: Timestamp,
-) -> Expired {
+) -> ExpiredSegments {
     let mut bytes_left: u64 = segments.clone().map(|s| s.bytes).sum();
-    let mut expired = Expired::default();
+    let mut expired = ExpiredSegments::default();
     let (retention_bytes, retention_ms) = match settings.cleanup_policy.deletes() {
         true => (settings.retention_bytes, settings.retention_ms),
         false => (None, None),
@@ -72,12 +72,12 @@ pub(crate) fn expired(
         let too_old = is_older(segment.newest_timestamp, now, retention_ms);
         let below_start = segment.next <= log_start;
         match segment.sealed {
-            true if segment.next > keep_from => return expired,
+            true if segment.next > retain_from => return expired,
             true if below_start => expired.segments += 1,
             true if too_old || too_large => {
                 expired.segments += 1;
-                expired.why.age |= too_old;
-                expired.why.size |= too_large;
+                expired.cause.age |= too_old;
+                expired.cause.size |= too_large;
             }
             true => return expired,
             false => expired.seal_last = too_old || too_large,
@@ -90,9 +90,9 @@ pub(crate) fn expired(
 pub(crate) fn below_start(
     segments: impl Iterator<Item = SegmentProperties>,
     log_start: Offset,
-    keep_from: Offset,
+    retain_from: Offset,
 ) -> usize {
-    let end = log_start.min(keep_from);
+    let end = log_start.min(retain_from);
     let is_deletable = |segment: &SegmentProperties| segment.sealed && segment.next <= end;
     segments.take_while(is_deletable).count()
 }
@@ -209,7 +209,7 @@ mod tests {
                 NO_BOUND,
                 Timestamp(now),
             )
-            .why
+            .cause
         };
         let size = DeletionCause {
             age: false,
@@ -248,12 +248,12 @@ mod tests {
             retention_bytes: Some(0),
             ..TopicSettings::default()
         };
-        let evaluate = |keep_from| {
+        let evaluate = |retain_from| {
             expired(
                 log().into_iter(),
                 &settings,
                 Offset(0),
-                Offset(keep_from),
+                Offset(retain_from),
                 Timestamp(0),
             )
             .segments
@@ -278,6 +278,6 @@ mod tests {
             NO_BOUND,
             Timestamp(100),
         );
-        assert_eq!(expired, Expired::default());
+        assert_eq!(expired, ExpiredSegments::default());
     }
 }

@@ -16,7 +16,7 @@ const INITIAL_SIZE_DIVISOR: usize = 8;
 const MAX_SIZE_DIVISOR: usize = 2;
 
 /// The number of evicted stretches that are remembered: 2 GiB of log with full-size stretches.
-const REMEMBERED: usize = 4096;
+const EVICTION_HISTORY_LEN: usize = 4096;
 
 /// Each avoidable reload grows the part by this multiple of the stretch's size.
 const GROWTH: usize = 2;
@@ -25,9 +25,9 @@ const GROWTH: usize = 2;
 pub(crate) struct ScannedPart {
     min: usize,
     max: usize,
-    now: usize,
+    size: usize,
     /// The evicted stretches and their block counts.
-    gone: BTreeMap<BlockKey, usize>,
+    evicted: BTreeMap<BlockKey, usize>,
     eviction_order: VecDeque<BlockKey>,
 }
 
@@ -38,8 +38,8 @@ impl ScannedPart {
         Self {
             min,
             max: min,
-            now: min,
-            gone: BTreeMap::new(),
+            size: min,
+            evicted: BTreeMap::new(),
             eviction_order: VecDeque::new(),
         }
     }
@@ -47,32 +47,32 @@ impl ScannedPart {
     /// Updates the maximum after the cache limit has changed.
     pub(crate) fn set_limit(&mut self, limit: usize) {
         self.max = (limit / MAX_SIZE_DIVISOR).max(self.min);
-        self.now = self.now.min(self.max);
+        self.size = self.size.min(self.max);
     }
 
     /// Returns the current size of the part in bytes.
     pub(crate) const fn bytes(&self) -> usize {
-        self.now
+        self.size
     }
 
     /// Records that a stretch was evicted because the part was full.
     pub(crate) fn record_eviction(&mut self, first: BlockKey, blocks: usize) {
-        if self.gone.insert(first, blocks).is_none() {
+        if self.evicted.insert(first, blocks).is_none() {
             self.eviction_order.push_back(first);
         }
-        if self.eviction_order.len() > REMEMBERED {
+        if self.eviction_order.len() > EVICTION_HISTORY_LEN {
             let oldest = self
                 .eviction_order
                 .pop_front()
                 .expect("the queue is not empty");
-            self.gone.remove(&oldest);
+            self.evicted.remove(&oldest);
         }
     }
 
     /// Records that a stretch of `bytes` was loaded from the device. Returns whether a larger cache
     /// would have held it.
-    pub(crate) fn loaded(&mut self, first: BlockKey, bytes: usize) -> bool {
-        let before = self.gone.range(..=first).next_back();
+    pub(crate) fn record_load(&mut self, first: BlockKey, bytes: usize) -> bool {
+        let before = self.evicted.range(..=first).next_back();
         let entry = before.filter(|(key, blocks)| {
             key.segment == first.segment && first.number - key.number < **blocks
         });
@@ -80,8 +80,8 @@ impl ScannedPart {
             return false;
         };
         // Its entry in `eviction_order` ages out by itself.
-        self.gone.remove(&entry);
-        self.now = (self.now + GROWTH * bytes).min(self.max);
+        self.evicted.remove(&entry);
+        self.size = (self.size + GROWTH * bytes).min(self.max);
         true
     }
 }
@@ -100,15 +100,18 @@ mod tests {
     fn rereads_grow_the_scan_cache_up_to_its_limit() {
         let mut part = ScannedPart::for_limit(800);
         (0..10).for_each(|at| part.record_eviction(key(at * 4), 4));
-        assert!(!part.loaded(key(40), 50), "the key was never cached");
+        assert!(!part.record_load(key(40), 50), "the key was never cached");
         assert!(
-            part.loaded(key(5), 50),
+            part.record_load(key(5), 50),
             "the key is in the second evicted range"
         );
         assert_eq!(part.bytes(), 100, "the memory limit is reached");
         part.set_limit(8000);
-        assert!(!part.loaded(key(6), 50), "the eviction was already counted");
-        assert!(part.loaded(key(8), 50));
+        assert!(
+            !part.record_load(key(6), 50),
+            "the eviction was already counted"
+        );
+        assert!(part.record_load(key(8), 50));
         assert_eq!(part.bytes(), 200);
         part.set_limit(300);
         assert_eq!(part.bytes(), 150);
@@ -121,11 +124,14 @@ mod tests {
         let mut part = ScannedPart::for_limit(800);
         part.set_limit(1 << 30);
         for _ in 0..2 {
-            for at in 0..2 * REMEMBERED {
-                assert!(!part.loaded(key(at), 50));
+            for at in 0..2 * EVICTION_HISTORY_LEN {
+                assert!(!part.record_load(key(at), 50));
                 part.record_eviction(key(at), 1);
             }
         }
-        assert_eq!((part.bytes(), part.gone.len()), (100, REMEMBERED));
+        assert_eq!(
+            (part.bytes(), part.evicted.len()),
+            (100, EVICTION_HISTORY_LEN)
+        );
     }
 }

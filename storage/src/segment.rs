@@ -127,11 +127,11 @@ impl Segment {
     }
 
     /// Closes the segment to further frames.
-    pub(crate) fn close(&mut self, closing: SegmentEndState) {
-        if closing.open_from.is_some() {
-            self.index_mut().transactions.close(closing.open_from);
+    pub(crate) fn close(&mut self, end_state: SegmentEndState) {
+        if end_state.open_from.is_some() {
+            self.index_mut().transactions.close(end_state.open_from);
         }
-        self.stage = Stage::Closed(Rc::new(closing));
+        self.stage = Stage::Closed(Rc::new(end_state));
     }
 
     /// Rolls back everything from offset `end` and position `data_end` on, and reopens the segment.

@@ -67,7 +67,7 @@ const HEADROOM: usize = 2;
 
 /// A preparation step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Prepare {
+pub(crate) enum Preparation {
     /// Zero the block-aligned range `from..to` in whole [`ZERO_WRITE`]s. If `length` is set, first
     /// extend the file to it and reserve the space.
     Zero {
@@ -155,7 +155,7 @@ impl Space {
     }
 
     /// Returns the preparation that is due, if any, for a segment of at most `segment_bytes`.
-    pub(crate) fn plan(&self, segment_bytes: u64) -> Option<Prepare> {
+    pub(crate) fn plan(&self, segment_bytes: u64) -> Option<Preparation> {
         let is_busy = self.writes >= RESERVE_AFTER_WRITES;
         if self.paused || !is_busy || self.ready.0 >= segment_bytes {
             return None;
@@ -180,7 +180,7 @@ impl Space {
         (self.ready.since(self.written) as u64) < self.zero_ahead_target() / LOW_SPACE_DIVISOR
     }
 
-    fn zeros(&self) -> Option<Prepare> {
+    fn zeros(&self) -> Option<Preparation> {
         let target = self.zero_ahead_target();
         if self.ready.since(self.written) as u64 >= target {
             return None;
@@ -188,10 +188,10 @@ impl Space {
         let from = self.ready;
         let to = from.plus((self.average_write_len * ZERO_WRITES).next_multiple_of(ZERO_WRITE));
         let length = (to > self.reserved).then(|| to.max(Position(from.0 + target)).block_ceil());
-        Some(Prepare::Zero { from, to, length })
+        Some(Preparation::Zero { from, to, length })
     }
 
-    fn reservation(&self, segment_bytes: u64) -> Option<Prepare> {
+    fn reservation(&self, segment_bytes: u64) -> Option<Preparation> {
         let remaining = self.reserved.since(self.written);
         let threshold = (self.step / REFILL_DIVISOR) as usize;
         if remaining >= threshold.max(self.average_write_len * HEADROOM)
@@ -206,24 +206,24 @@ impl Space {
         } as u64;
         let step = self.written.0.max(min).min(ALLOCATE_STEP_MAX);
         let to = Position((from.0 + step).min(segment_bytes)).block_ceil();
-        Some(Prepare::Allocate { from, to })
+        Some(Preparation::Allocate { from, to })
     }
 
     /// Records the start of a preparation.
-    pub(crate) fn begin(&mut self, preparation: Prepare) {
-        let (Prepare::Zero { from, .. } | Prepare::Allocate { from, .. }) = preparation;
+    pub(crate) fn begin(&mut self, preparation: Preparation) {
+        let (Preparation::Zero { from, .. } | Preparation::Allocate { from, .. }) = preparation;
         self.preparing = Some(from);
     }
 
     /// Records the completion of a preparation.
-    pub(crate) fn prepared(&mut self, preparation: Prepare) {
+    pub(crate) fn complete(&mut self, preparation: Preparation) {
         self.preparing = None;
         match preparation {
-            Prepare::Zero { to, length, .. } => {
+            Preparation::Zero { to, length, .. } => {
                 self.reserved = self.reserved.max(length.unwrap_or(to));
                 self.extend(to);
             }
-            Prepare::Allocate { from, to } => {
+            Preparation::Allocate { from, to } => {
                 self.step = to.0 - from.0;
                 self.extend(to);
             }
@@ -231,7 +231,7 @@ impl Space {
     }
 
     /// Suspends preparation for an idle or closed log until it is busy again.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn suspend(&mut self) {
         self.writes = 0;
     }
 
@@ -267,7 +267,7 @@ mod tests {
         let from = Position(6 * 4096);
         let to = from.plus(6 * 4096);
         let plan = space_after(6, 4096).plan(SEGMENT);
-        assert_eq!(plan, Some(Prepare::Allocate { from, to }));
+        assert_eq!(plan, Some(Preparation::Allocate { from, to }));
     }
 
     #[test]
@@ -277,11 +277,11 @@ mod tests {
         let from = Position(8 * 4096);
         let to = from.plus(ZERO_WRITE);
         let length = Some(Position(from.0 + ZERO_AHEAD.start()));
-        assert_eq!(plan, Prepare::Zero { from, to, length });
+        assert_eq!(plan, Preparation::Zero { from, to, length });
         let mut plans = 0;
         while let Some(plan) = space.plan(SEGMENT) {
             space.begin(plan);
-            space.prepared(plan);
+            space.complete(plan);
             plans += 1;
         }
         assert_eq!(plans, 4, "preallocation continues up to its target");
@@ -300,10 +300,10 @@ mod tests {
             let at = Position(n * 4096);
             space.claim(at, 4096);
             space.record_write(at, 4096);
-            if let Some(plan @ Prepare::Zero { from, to, length }) = space.plan(SEGMENT) {
+            if let Some(plan @ Preparation::Zero { from, to, length }) = space.plan(SEGMENT) {
                 assert_eq!(to.0 - from.0, ZERO_WRITE as u64);
                 space.begin(plan);
-                space.prepared(plan);
+                space.complete(plan);
                 reserved += u32::from(length.is_some());
                 ahead.push(space.ready.since(space.written) as u64);
             }
@@ -330,15 +330,15 @@ mod tests {
             length = length.max(at.0);
             if let Some(plan) = space.plan(u64::MAX) {
                 let longer = match plan {
-                    Prepare::Zero { length, .. } => length,
-                    Prepare::Allocate { to, .. } => Some(to),
+                    Preparation::Zero { length, .. } => length,
+                    Preparation::Allocate { to, .. } => Some(to),
                 };
                 if let Some(longer) = longer {
                     assert!(longer.0 > length, "the file would be truncated");
                     length = longer.0;
                 }
                 space.begin(plan);
-                space.prepared(plan);
+                space.complete(plan);
             }
         }
     }
@@ -346,7 +346,7 @@ mod tests {
     #[test]
     fn larger_writes_increase_the_zeroing_step() {
         let plan = space_after(8, 40 << 10).plan(SEGMENT);
-        let Some(Prepare::Zero { from, to, .. }) = plan else {
+        let Some(Preparation::Zero { from, to, .. }) = plan else {
             panic!("zeroing is due");
         };
         assert_eq!(to.0 - from.0, 320 << 10);
@@ -360,7 +360,7 @@ mod tests {
         let next = Position(7 * 4096);
         assert!(!space.is_preparing(next, 4096));
         assert!(space.is_preparing(next, 8192));
-        space.prepared(plan);
+        space.complete(plan);
         assert!(!space.is_preparing(next, 8192));
     }
 
@@ -369,7 +369,7 @@ mod tests {
         let mut space = space_after(8, 4096);
         let at = Position(8 * 4096);
         space.claim(at, 4096);
-        let Some(Prepare::Zero { from, .. }) = space.plan(SEGMENT) else {
+        let Some(Preparation::Zero { from, .. }) = space.plan(SEGMENT) else {
             panic!("zeroing is due");
         };
         assert_eq!(from, at.plus(4096));
@@ -390,10 +390,16 @@ mod tests {
         space.set_background(true);
         for _ in 0..ZERO_AFTER_WRITES {
             let plan = space.plan(SEGMENT);
-            assert!(matches!(plan, Some(Prepare::Allocate { .. })), "{plan:?}");
+            assert!(
+                matches!(plan, Some(Preparation::Allocate { .. })),
+                "{plan:?}"
+            );
             space.set_background(false);
         }
-        assert!(matches!(space.plan(SEGMENT), Some(Prepare::Zero { .. })));
+        assert!(matches!(
+            space.plan(SEGMENT),
+            Some(Preparation::Zero { .. })
+        ));
     }
 
     #[test]
@@ -401,8 +407,8 @@ mod tests {
         let mut space = space_after(8, 128 << 10);
         let plan = space.plan(SEGMENT).unwrap();
         let (from, to) = (Position(1 << 20), Position(2 << 20));
-        assert_eq!(plan, Prepare::Allocate { from, to });
-        space.prepared(plan);
+        assert_eq!(plan, Preparation::Allocate { from, to });
+        space.complete(plan);
         assert_eq!(space.plan(SEGMENT), None);
     }
 
@@ -413,9 +419,9 @@ mod tests {
             let at = Position(n * (128 << 10));
             space.claim(at, 128 << 10);
             space.record_write(at, 128 << 10);
-            if let Some(plan @ Prepare::Allocate { from, to }) = space.plan(u64::MAX) {
+            if let Some(plan @ Preparation::Allocate { from, to }) = space.plan(u64::MAX) {
                 space.begin(plan);
-                space.prepared(plan);
+                space.complete(plan);
                 steps.push(to.0 - from.0);
             }
         }
@@ -427,7 +433,7 @@ mod tests {
     #[test]
     fn an_idle_log_does_not_preallocate() {
         let mut space = space_after(8, 4096);
-        space.rest();
+        space.suspend();
         assert_eq!(space.plan(SEGMENT), None);
         for n in 8..16 {
             space.record_write(Position(n * 4096), 4096);

@@ -62,14 +62,14 @@ pub(crate) struct StoredTier {
 }
 
 impl StoredTier {
-    fn decode(from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
-        let (evicted_to, precompacted_end) = (Offset(from.u64()?), Offset(from.u64()?));
-        let head = from.bytes(TierState::LEN)?.first_chunk();
+    fn decode(decoder: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        let (evicted_to, precompacted_end) = (Offset(decoder.u64()?), Offset(decoder.u64()?));
+        let head = decoder.bytes(TierState::LEN)?.first_chunk();
         Ok(Self {
             evicted_to,
             precompacted_end,
             head: TierState::decode(head.ok_or(DecodeError::Truncated)?),
-            is_held: from.remaining() > 0 && from.u64()? != 0,
+            is_held: decoder.remaining() > 0 && decoder.u64()? != 0,
         })
     }
 }
@@ -165,22 +165,22 @@ impl StartFile {
         let magic = Decoder::new(copy).u32()?;
         let is_tiered = matches!(magic, TIERED_MAGIC | HELD_MAGIC);
         check_seal(copy, if is_tiered { magic } else { START_MAGIC }, seed)?;
-        let mut from = Decoder::new(&copy[12..]);
-        let generation = from.u32()?;
+        let mut decoder = Decoder::new(&copy[12..]);
+        let generation = decoder.u32()?;
         let optional = |value: u64| (value != NO_OFFSET).then_some(Offset(value));
-        let log_start = Offset(from.u64()?);
-        let truncate_to = optional(from.u64()?);
-        let end = optional(from.u64()?);
-        let (epochs, producers) = (from.u32()? as usize, from.u32()? as usize);
-        if epochs > from.remaining() {
+        let log_start = Offset(decoder.u64()?);
+        let truncate_to = optional(decoder.u64()?);
+        let end = optional(decoder.u64()?);
+        let (epochs, producers) = (decoder.u32()? as usize, decoder.u32()? as usize);
+        if epochs > decoder.remaining() {
             return Err(DecodeError::Truncated);
         }
         let starts = (0..epochs)
-            .map(|_| epoch_start(&mut from))
+            .map(|_| epoch_start(&mut decoder))
             .collect::<Result<_, _>>()?;
         let epochs = LeaderEpochs::from_starts(starts)
             .ok_or(DecodeError::Content("the epochs are out of order"))?;
-        let producers = Bytes::copy_from_slice(from.bytes(producers)?);
+        let producers = Bytes::copy_from_slice(decoder.bytes(producers)?);
         let deleted = end.map(|end| DeletedSegmentsState {
             end,
             epochs,
@@ -192,11 +192,11 @@ impl StartFile {
             deleted,
             generation,
             tier: is_tiered
-                .then(|| StoredTier::decode(&mut from))
+                .then(|| StoredTier::decode(&mut decoder))
                 .transpose()?,
         };
         // The checksum does not cover the magic, and the versions differ by single bits.
-        match file.magic() == magic && from.remaining() == 0 {
+        match file.magic() == magic && decoder.remaining() == 0 {
             true => Ok(file),
             false => Err(DecodeError::Magic),
         }

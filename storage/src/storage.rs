@@ -35,9 +35,9 @@ pub type LayoutUpgrade = Rc<dyn Fn(bool) -> Pin<Box<dyn Future<Output = std::io:
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// Bytes that were scanned.
-    pub scanned: u64,
+    pub scanned_bytes: u64,
     /// The position at which an unacknowledged torn tail was truncated.
-    pub cut: Option<u64>,
+    pub truncated_at: Option<u64>,
     /// Footers that were missing or damaged and were built again.
     pub rebuilt_footers: usize,
     /// First offset that is damaged. The log is latched, see [`crate::Latch::Damaged`].
@@ -77,7 +77,7 @@ pub(crate) struct Shared<D: Disk> {
     pub(crate) producers: Rc<ProducerBudget>,
     memory_pressure: Rc<MemoryPressureSignal>,
     pub(crate) recycled_bytes: Cell<u64>,
-    pub(crate) before_tiering: RefCell<Option<LayoutUpgrade>>,
+    pub(crate) layout_upgrade: RefCell<Option<LayoutUpgrade>>,
     journal: RefCell<Option<Rc<Journal<D>>>>,
     pub(crate) spawner: RefCell<Option<Spawner>>,
     zeros: RefCell<Option<D::Page>>,
@@ -106,7 +106,7 @@ impl<D: Disk> Shared<D> {
             producers: Rc::new(ProducerBudget::new(limits.producer_bytes)),
             memory_pressure,
             recycled_bytes: Cell::default(),
-            before_tiering: RefCell::default(),
+            layout_upgrade: RefCell::default(),
             journal: RefCell::default(),
             spawner: RefCell::default(),
             zeros: RefCell::default(),
@@ -146,7 +146,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Returns a new unique instance number for an opened log.
-    pub(crate) fn number(&self) -> u64 {
+    pub(crate) fn next_instance_number(&self) -> u64 {
         self.next_log.replace(self.next_log.get() + 1)
     }
 }
@@ -199,8 +199,8 @@ impl<D: Disk> Storage<D> {
 
     /// Sets the step that precedes each write of a tiered log's log-start file. An earlier release
     /// would take the local start for the log start offset.
-    pub fn before_tiering(&self, upgrade: LayoutUpgrade) {
-        self.shared.before_tiering.replace(Some(upgrade));
+    pub fn set_layout_upgrade(&self, upgrade: LayoutUpgrade) {
+        self.shared.layout_upgrade.replace(Some(upgrade));
     }
 
     /// Sets `producer.id.expiration.ms` for all logs; one day until it is called.
@@ -259,9 +259,10 @@ impl<D: Disk> Storage<D> {
         settings: Rc<TopicSettings>,
         epoch: LeaderEpoch,
         now: Timestamp,
-        copies: ReplicaCount,
+        replica_count: ReplicaCount,
     ) -> Result<(Log<D>, RecoveryReport), OpenError> {
-        let (log, report) = Log::open(&self.shared, id, settings, epoch, now, copies).await?;
+        let (log, report) =
+            Log::open(&self.shared, id, settings, epoch, now, replica_count).await?;
         let mut open = self.shared.open.borrow_mut();
         if open.len().is_power_of_two() {
             // Prune only occasionally, to keep the amortized cost per open constant.

@@ -54,7 +54,7 @@ pub(crate) struct Tail<D: Disk> {
 
 impl<D: Disk> Tail<D> {
     /// Records that everything below `end` can be read from the device.
-    pub(crate) fn written(&mut self, end: Offset) {
+    pub(crate) fn mark_written(&mut self, end: Offset) {
         self.written = end;
     }
 
@@ -129,7 +129,7 @@ impl<D: Disk> Drop for Tail<D> {
 type Entry<D> = (Weak<RefCell<Tail<D>>>, u64);
 
 /// The result of an attempt to evict a page.
-enum Evicted {
+enum EvictionOutcome {
     Released,
     /// The page is not yet on the device.
     Unwritten,
@@ -193,8 +193,10 @@ impl<D: Disk> TailPool<D> {
                 return false;
             }
             match self.evict_next() {
-                Some(Evicted::Released) => self.unevictable.set(0),
-                Some(Evicted::Unwritten) => self.unevictable.set(self.unevictable.get() + 1),
+                Some(EvictionOutcome::Released) => self.unevictable.set(0),
+                Some(EvictionOutcome::Unwritten) => {
+                    self.unevictable.set(self.unevictable.get() + 1)
+                }
                 None => return false,
             }
         }
@@ -240,15 +242,15 @@ impl<D: Disk> TailPool<D> {
 
     /// Evicts pages until the usage is within the limit, or at least no higher than `before`.
     fn evict(&self, before: usize) {
-        let (mut ignored, mut examined) = (0, 0);
-        while self.is_above_limit() && ignored < MAX_SKIPPED_PAGES {
+        let (mut skipped, mut examined) = (0, 0);
+        while self.is_above_limit() && skipped < MAX_SKIPPED_PAGES {
             if examined >= EVICTIONS_PER_CALL && self.used_bytes.get() <= before {
                 break;
             }
             examined += 1;
             match self.evict_next() {
-                Some(Evicted::Released) => {}
-                Some(Evicted::Unwritten) => ignored += 1,
+                Some(EvictionOutcome::Released) => {}
+                Some(EvictionOutcome::Unwritten) => skipped += 1,
                 None => return,
             }
         }
@@ -256,32 +258,32 @@ impl<D: Disk> TailPool<D> {
     }
 
     /// Evicts the oldest page. If it cannot be evicted yet, it moves to the back of the queue.
-    fn evict_next(&self) -> Option<Evicted> {
+    fn evict_next(&self) -> Option<EvictionOutcome> {
         let (tail, number) = self.eviction_order.borrow_mut().pop_front()?;
         let Some(alive) = tail.upgrade() else {
-            return Some(Evicted::Released);
+            return Some(EvictionOutcome::Released);
         };
         let mut alive = alive.borrow_mut();
         let first = alive.pages.front().map(|first| first.number);
         let Some(first) = first.filter(|first| *first <= number) else {
-            return Some(Evicted::Released);
+            return Some(EvictionOutcome::Released);
         };
-        let mut in_order = self.eviction_order.borrow_mut();
+        let mut eviction_order = self.eviction_order.borrow_mut();
         if !alive.evict_first() {
-            in_order.push_back((tail, number));
-            return Some(Evicted::Unwritten);
+            eviction_order.push_back((tail, number));
+            return Some(EvictionOutcome::Unwritten);
         }
         if first < number {
             // An older page, whose entry had been requeued, was evicted instead. This entry's page
             // remains.
-            in_order.push_front((tail, number));
+            eviction_order.push_front((tail, number));
         }
-        Some(Evicted::Released)
+        Some(EvictionOutcome::Released)
     }
 
     /// Drops the leading entries whose pages were already released by other means.
     fn prune_released(&self) {
-        let mut in_order = self.eviction_order.borrow_mut();
+        let mut eviction_order = self.eviction_order.borrow_mut();
         let is_released = |(tail, number): &Entry<D>| {
             tail.upgrade().is_none_or(|tail| {
                 let tail = tail.borrow();
@@ -290,8 +292,8 @@ impl<D: Disk> TailPool<D> {
                     .is_none_or(|first| first.number > *number)
             })
         };
-        while in_order.front().is_some_and(is_released) {
-            in_order.pop_front();
+        while eviction_order.front().is_some_and(is_released) {
+            eviction_order.pop_front();
         }
     }
 }
@@ -332,7 +334,7 @@ mod tests {
         let tail = pool.tail(Offset(0));
         for base in 0..5 {
             push(&pool, &tail, base..base + 1, 4 * BLOCK_LEN);
-            tail.borrow_mut().written(Offset(base + 1));
+            tail.borrow_mut().mark_written(Offset(base + 1));
         }
         assert_eq!(pool.bytes(), 8 * BLOCK_LEN);
         assert_eq!(cached_offsets(&tail), [3, 4]);
@@ -358,7 +360,7 @@ mod tests {
         pool.set_limit(0);
         while pool.trim() {}
         assert_eq!(pool.bytes(), 40 * BLOCK_LEN);
-        waiting.borrow_mut().written(Offset(40));
+        waiting.borrow_mut().mark_written(Offset(40));
         while pool.trim() {}
         assert_eq!(pool.bytes(), 0);
     }

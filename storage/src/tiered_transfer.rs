@@ -18,18 +18,18 @@ impl TieredStart {
     /// # Errors
     /// [`DecodeError`] if the bytes are malformed, or leave a gap between the two tiers.
     pub fn check(bytes: &Bytes) -> Result<Self, DecodeError> {
-        let mut from = Decoder::new(bytes);
-        let (offset, log_start) = (Offset(from.u64()?), Offset(from.u64()?));
-        let tier = from.bytes(TierState::LEN)?.first_chunk();
+        let mut decoder = Decoder::new(bytes);
+        let (offset, log_start) = (Offset(decoder.u64()?), Offset(decoder.u64()?));
+        let tier = decoder.bytes(TierState::LEN)?.first_chunk();
         let tier = TierState::decode(tier.ok_or(DecodeError::Truncated)?);
         if offset < log_start || tier.serial > 0 && offset > tier.end {
             return Err(DecodeError::Content("the offset is not in the bucket"));
         }
-        let starts = (0..from.count(EPOCH_LEN)?).map(|_| epoch_start(&mut from));
+        let starts = (0..decoder.count(EPOCH_LEN)?).map(|_| epoch_start(&mut decoder));
         let mut epochs = LeaderEpochs::from_starts(starts.collect::<Result<_, _>>()?)
             .ok_or(DecodeError::Content("the epochs are out of order"))?;
         epochs.truncate_end(offset);
-        let producers = bytes.slice(bytes.len() - from.remaining()..);
+        let producers = bytes.slice(bytes.len() - decoder.remaining()..);
         Ok(Self {
             log_start,
             tier,

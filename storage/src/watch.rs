@@ -25,16 +25,16 @@ pub(crate) async fn try_join_all<E, F: Future<Output = Result<(), E>>>(
 ) -> Result<(), E> {
     let mut pending: Vec<Pin<Box<F>>> = futures.map(Box::pin).collect();
     poll_fn(move |cx| {
-        let mut failed = None;
+        let mut first_error = None;
         pending.retain_mut(|future| match future.as_mut().poll(cx) {
             Poll::Ready(Ok(())) => false,
             Poll::Ready(Err(error)) => {
-                failed.get_or_insert(error);
+                first_error.get_or_insert(error);
                 false
             }
             Poll::Pending => true,
         });
-        match failed {
+        match first_error {
             Some(error) => Poll::Ready(Err(error)),
             None if pending.is_empty() => Poll::Ready(Ok(())),
             None => Poll::Pending,
@@ -143,7 +143,7 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    /// Waits until the gate is free, then acquires it. Dropping the pass releases it.
+    /// Waits until the gate is free, then acquires it. Dropping the guard releases it.
     pub(crate) async fn enter(self: &Rc<Self>) -> GateGuard {
         while self.is_locked.get() {
             self.released.changed().await;
@@ -189,7 +189,7 @@ mod tests {
         for _ in 0..10 {
             let (gate, holders, done) = (Rc::clone(&gate), Rc::clone(&holders), Rc::clone(&done));
             tasks.spawn(async move {
-                let _pass = gate.enter().await;
+                let _guard = gate.enter().await;
                 assert_eq!(holders.replace(1), 0, "two tasks hold the gate");
                 yield_now().await;
                 holders.set(0);

@@ -9,13 +9,13 @@ use millrace_model::{
     ProducerStamp, Timestamp, TopicSettings,
 };
 use millrace_storage::disk::memory::MemoryDisk;
-use millrace_storage::{Compacted, Log, ReplicaRun};
+use millrace_storage::{CompactionResult, Log, ReplicaRun};
 use std::collections::BTreeMap;
 use support::{ID, Machine, now, stamp};
 
 const MEMORY: usize = 1 << 20;
 
-fn compacted() -> TopicSettings {
+fn compacted_settings() -> TopicSettings {
     TopicSettings {
         segment_bytes: 8 << 10,
         cleanup_policy: CleanupPolicy::Compact,
@@ -63,7 +63,7 @@ fn fill(machine: &Machine, log: &Log<MemoryDisk>, batches: u64) {
     }
 }
 
-fn compact(machine: &Machine, log: &Log<MemoryDisk>, at: i64, memory: usize) -> Compacted {
+fn compact(machine: &Machine, log: &Log<MemoryDisk>, at: i64, memory: usize) -> CompactionResult {
     let log = log.clone();
     machine
         .run(async move { log.compact(Timestamp(at), memory).await })
@@ -117,20 +117,20 @@ fn sealed_end(machine: &Machine) -> u64 {
 
 #[test]
 fn the_latest_record_of_each_key_keeps_its_offset() {
-    let mut machine = Machine::new(1, compacted());
+    let mut machine = Machine::new(1, compacted_settings());
     let (log, _) = machine.open();
     fill(&machine, &log, 200);
     let (before, sealed) = (log.stats(), sealed_end(&machine));
     let due = log.compaction_due(now()).unwrap();
     assert_eq!((due.clean_bytes, due.max_lag), (0, false));
-    let done = compact(&machine, &log, now().0, MEMORY);
+    let result = compact(&machine, &log, now().0, MEMORY);
     assert_eq!(
-        (done.segments_before, done.segments_after),
+        (result.segments_before, result.segments_after),
         (before.segments - 1, 1)
     );
-    assert_eq!(done.records_removed, sealed - 20);
+    assert_eq!(result.records_removed, sealed - 20);
     assert_eq!(
-        done.bytes_before - done.bytes_after,
+        result.bytes_before - result.bytes_after,
         before.disk_bytes - log.stats().disk_bytes
     );
     let expected: BTreeMap<_, _> = (sealed - 20..1000)
@@ -156,7 +156,7 @@ fn the_latest_record_of_each_key_keeps_its_offset() {
 
 #[test]
 fn keys_that_exceed_memory_are_left_for_the_next_pass() {
-    let machine = Machine::new(2, compacted());
+    let machine = Machine::new(2, compacted_settings());
     let (log, _) = machine.open();
     for _ in 0..40 {
         let base = log.accepted_end().0;
@@ -178,7 +178,7 @@ fn keys_that_exceed_memory_are_left_for_the_next_pass() {
 
 #[test]
 fn tombstones_expire_after_delete_retention() {
-    let machine = Machine::new(3, compacted());
+    let machine = Machine::new(3, compacted_settings());
     let (log, _) = machine.open();
     append(&machine, &log, &[(7, Some(0)), (8, Some(1))]);
     append(&machine, &log, &[(7, None)]);
@@ -214,7 +214,7 @@ fn fill_others(machine: &Machine, log: &Log<MemoryDisk>) {
 #[test]
 fn readers_continue_while_segments_are_replaced() {
     for seed in 0..60 {
-        let machine = Machine::new(seed, compacted());
+        let machine = Machine::new(seed, compacted_settings());
         let (log, _) = machine.open();
         fill(&machine, &log, 150);
         let readers: Vec<_> = (0..4)
@@ -247,7 +247,7 @@ fn readers_continue_while_segments_are_replaced() {
 #[test]
 fn power_loss_at_any_io_point_of_a_compaction() {
     let prepared = || {
-        let machine = Machine::new(5, compacted());
+        let machine = Machine::new(5, compacted_settings());
         let (log, _) = machine.open();
         append(&machine, &log, &[(50, Some(0)), (51, Some(1))]);
         fill(&machine, &log, 80);
@@ -275,7 +275,7 @@ fn power_loss_at_any_io_point_of_a_compaction() {
             0 => machine.disk.kill(&mut rng),
             _ => machine.disk.crash(&mut rng),
         };
-        let machine = Machine::with_disk(disk, point, compacted(), 2);
+        let machine = Machine::with_disk(disk, point, compacted_settings(), 2);
         let (log, report) = machine.open();
         assert_eq!(report.damaged_at, None, "point {point}: {report:?}");
         assert_eq!(log.durable_end(), Offset(803), "point {point}");
@@ -311,7 +311,7 @@ fn newest_values(records: &BTreeMap<u64, KeyValue>) -> BTreeMap<u64, (u64, Optio
 
 #[test]
 fn a_follower_resumes_at_any_offset_with_producer_state() {
-    let leader = Machine::new(6, compacted());
+    let leader = Machine::new(6, compacted_settings());
     let (log, _) = leader.open();
     for batch in 0..200 {
         let records: Vec<_> = (0..5).map(|key| (key, Some(batch * 5 + key))).collect();
@@ -325,7 +325,7 @@ fn a_follower_resumes_at_any_offset_with_producer_state() {
     let expected = newest_values(&read(&leader, &log, 0));
     assert!(expected.values().all(|(at, _)| *at > 935));
     for end in (0..1000).step_by(85) {
-        let follower = Machine::new(7, compacted());
+        let follower = Machine::new(7, compacted_settings());
         let (copied, _) = follower.open();
         for run in all_runs.iter().filter(|run| run.end() <= Offset(end)) {
             copied.append_replica(now(), run).unwrap();
@@ -368,7 +368,7 @@ fn copy(machine: &Machine, log: &Log<MemoryDisk>, from: u64, end_offset: u64) ->
 
 #[test]
 fn damage_aborts_a_pass_safely() {
-    let mut machine = Machine::new(8, compacted());
+    let mut machine = Machine::new(8, compacted_settings());
     let (log, _) = machine.open();
     fill(&machine, &log, 200);
     let files = machine.disk.files("/data".as_ref());
@@ -380,9 +380,9 @@ fn damage_aborts_a_pass_safely() {
         report.damaged_at, None,
         "the damage is detected only on read"
     );
-    let corruption_only = Compacted {
+    let corruption_only = CompactionResult {
         found_corruption: true,
-        ..Compacted::default()
+        ..CompactionResult::default()
     };
     assert_eq!(compact(&machine, &log, now().0, MEMORY), corruption_only);
     assert_eq!(machine.disk.files("/data".as_ref()), files);
@@ -393,7 +393,7 @@ fn damage_aborts_a_pass_safely() {
 #[test]
 fn truncation_aborts_a_pass_and_ends_at_a_frame_boundary() {
     for seed in 0..40 {
-        let mut machine = Machine::new(seed, compacted());
+        let mut machine = Machine::new(seed, compacted_settings());
         let (log, _) = machine.open();
         fill(&machine, &log, 200);
         if seed % 2 == 0 {
@@ -423,7 +423,7 @@ fn truncation_aborts_a_pass_and_ends_at_a_frame_boundary() {
 /// correct, and missing data must be reported.
 #[test]
 fn any_corrupt_byte_of_a_compacted_log_is_detected() {
-    let machine = Machine::new(9, compacted());
+    let machine = Machine::new(9, compacted_settings());
     let (log, _) = machine.open();
     fill(&machine, &log, 60);
     compact(&machine, &log, now().0, MEMORY);
@@ -435,7 +435,7 @@ fn any_corrupt_byte_of_a_compacted_log_is_detected() {
         for byte in (0..len).step_by(3) {
             let disk = machine.disk.prefix(0, byte);
             disk.flip(&path, byte, (byte % 8) as u8).unwrap();
-            let machine = Machine::with_disk(disk, 9, compacted(), 2);
+            let machine = Machine::with_disk(disk, 9, compacted_settings(), 2);
             let (log, report) = machine.open();
             let context = format!("{} byte {byte}: {report:?}", path.display());
             let reader = log.clone();
@@ -450,9 +450,9 @@ fn any_corrupt_byte_of_a_compacted_log_is_detected() {
                 }
                 (bytes, at)
             });
-            let mut right = expected.clone();
-            right.split_off(&read_to.0);
-            assert_eq!(records_in(&bytes), right, "{context}");
+            let mut expected_prefix = expected.clone();
+            expected_prefix.split_off(&read_to.0);
+            assert_eq!(records_in(&bytes), expected_prefix, "{context}");
             let last_write = end.0 - 5;
             let is_reported = log.latch_reason().is_some() || log.durable_end() == end;
             assert!(

@@ -12,7 +12,7 @@ use support::{ID, Machine, append, expected, frame, now, small, stamp};
 
 /// Records the acknowledged offsets and the log start during a workload that uses every operation.
 #[derive(Default)]
-struct Witness {
+struct WorkloadProgress {
     acked: Cell<u64>,
     start: Cell<u64>,
     requested_start: Cell<u64>,
@@ -29,23 +29,23 @@ fn busy_settings(caching: bool) -> TopicSettings {
     }
 }
 
-fn run_workload(machine: &Machine, witness: &Rc<Witness>, rounds: u64) {
+fn run_workload(machine: &Machine, progress: &Rc<WorkloadProgress>, rounds: u64) {
     let storage = machine.storage.clone();
     let (settings, epoch) = (machine.settings.clone(), LeaderEpoch(machine.epoch));
-    let witness = Rc::clone(witness);
+    let progress = Rc::clone(progress);
     machine.tasks.spawn(async move {
         let (log, report) = storage.open_log(ID, settings, epoch, now()).await.unwrap();
         assert_eq!(report.damaged_at, None, "{report:?}");
         for round in 0..rounds {
             for _ in 0..=round % 4 {
                 append(&log, log.accepted_end().0);
-                witness.accepted.set(log.accepted_end().0);
+                progress.accepted.set(log.accepted_end().0);
             }
             log.write_pending().await;
-            witness.acked.set(log.durable_end().0);
+            progress.acked.set(log.durable_end().0);
             if round % 5 == 4 {
                 log.maintain(Timestamp(now().0 + round as i64)).await;
-                witness.start.set(log.log_start().0);
+                progress.start.set(log.log_start().0);
             }
             if round % 11 == 10 {
                 let to = log
@@ -53,31 +53,31 @@ fn run_workload(machine: &Machine, witness: &Rc<Witness>, rounds: u64) {
                     .0
                     .saturating_sub(25)
                     .max(log.log_start().0);
-                witness.requested_start.set(to);
+                progress.requested_start.set(to);
                 log.set_log_start(Offset(to)).await.unwrap();
-                witness.start.set(log.log_start().0);
+                progress.start.set(log.log_start().0);
             }
         }
     });
     machine.tasks.run_until_stalled();
 }
 
-/// Opens the log after a crash, compares it with the witness, and continues to use it.
-fn check(machine: &mut Machine, witness: &Rc<Witness>, point: u64) {
+/// Opens the log after a crash, compares it with the recorded progress, and continues to use it.
+fn check(machine: &mut Machine, progress: &Rc<WorkloadProgress>, point: u64) {
     let (log, report) = machine.open();
     let context = format!("crash at point {point}: {report:?}");
     assert_eq!(report.damaged_at, None, "{context}");
     assert_eq!(log.latch_reason(), None, "{context}");
     assert!(
-        log.durable_end().0 >= witness.acked.get(),
+        log.durable_end().0 >= progress.acked.get(),
         "lost, {context}"
     );
     assert!(
-        log.durable_end().0 <= witness.accepted.get(),
+        log.durable_end().0 <= progress.accepted.get(),
         "invented, {context}"
     );
     assert!(
-        log.log_start().0 >= witness.start.get(),
+        log.log_start().0 >= progress.start.get(),
         "start went back, {context}"
     );
     let (start, end) = (log.log_start().0, log.durable_end().0);
@@ -105,12 +105,12 @@ fn crash_at_every_point(caching: bool, step: u64) {
         let disk = MemoryDisk::new(1);
         disk.crash_after(point);
         let machine = Machine::with_disk(disk.clone(), 1, busy_settings(caching), 1);
-        let witness = Rc::default();
-        run_workload(&machine, &witness, rounds);
+        let progress = Rc::default();
+        run_workload(&machine, &progress, rounds);
         machine.tasks.kill_all();
         let after = disk.crash(&mut fastrand::Rng::with_seed(point));
         let mut machine = Machine::with_disk(after, point, busy_settings(caching), 2);
-        check(&mut machine, &witness, point);
+        check(&mut machine, &progress, point);
     }
 }
 
@@ -130,20 +130,20 @@ fn power_loss_again_during_recovery() {
         let disk = MemoryDisk::new(seed);
         disk.crash_after(200 + seed * 3);
         let machine = Machine::with_disk(disk.clone(), seed, busy_settings(seed % 2 == 0), 1);
-        let witness = Rc::default();
-        run_workload(&machine, &witness, 60);
+        let progress = Rc::default();
+        run_workload(&machine, &progress, 60);
         machine.tasks.kill_all();
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut disk = disk.crash(&mut rng);
         for incarnation in 2..5 {
             disk.crash_after(rng.u64(0..40));
             let machine = Machine::with_disk(disk.clone(), seed, busy_settings(false), incarnation);
-            run_workload(&machine, &witness, 3);
+            run_workload(&machine, &progress, 3);
             machine.tasks.kill_all();
             disk = disk.crash(&mut rng);
         }
         let mut machine = Machine::with_disk(disk, seed, busy_settings(false), 9);
-        check(&mut machine, &witness, seed);
+        check(&mut machine, &progress, seed);
     }
 }
 
@@ -233,8 +233,8 @@ fn a_full_disk_keeps_acknowledged_cached_records() {
     assert!(log.durable_end() < acked);
     machine.disk.set_capacity(None);
     time += 5_000;
-    let keeper = log.clone();
-    machine.run(async move { keeper.maintain(Timestamp(time)).await });
+    let task_log = log.clone();
+    machine.run(async move { task_log.maintain(Timestamp(time)).await });
     assert_eq!(log.latch_reason(), None);
     let flusher = log.clone();
     machine.run(async move { flusher.flush().await }).unwrap();
@@ -284,9 +284,9 @@ fn any_corrupt_byte_is_detected() {
     let machine = Machine::new(7, settings.clone());
     let (log, _) = machine.open();
     machine.fill(&log, 12);
-    let mover = log.clone();
+    let task_log = log.clone();
     machine
-        .run(async move { mover.set_log_start(Offset(5)).await })
+        .run(async move { task_log.set_log_start(Offset(5)).await })
         .unwrap();
     let end = log.durable_end().0;
     drop(log);

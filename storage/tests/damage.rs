@@ -14,13 +14,13 @@ use support::{ID, Machine, expected, frame, now, small, stamp};
 type MemoryLog = Log<MemoryDisk>;
 
 /// Offsets in a frame.
-const FRAME: u64 = 10;
+const OFFSETS_PER_FRAME: u64 = 10;
 
 fn segments(machine: &Machine) -> Vec<(PathBuf, u64)> {
     let mut files = machine
         .disk
         .files(&PathBuf::from("/data/logs").join(ID.to_string()));
-    files.retain(|(path, _)| path.extension().is_some_and(|ending| ending == "log"));
+    files.retain(|(path, _)| path.extension().is_some_and(|extension| extension == "log"));
     files.sort();
     files
 }
@@ -52,10 +52,10 @@ fn check(machine: &Machine, log: &MemoryLog, lost: &[LostRange], end: u64) {
 #[test]
 fn the_last_segment_loses_one_batch_and_continues() {
     for (magic, nth, lost_records) in [
-        (b"MRF1", 3, FRAME),
+        (b"MRF1", 3, OFFSETS_PER_FRAME),
         // Corrupt a write header. The frame after it is intact.
         (b"MRW1", 3, 0),
-        (b"MRF1", 0, FRAME),
+        (b"MRF1", 0, OFFSETS_PER_FRAME),
         (b"MRW1", 0, 0),
     ] {
         let mut machine = Machine::new(1, TopicSettings::default());
@@ -112,7 +112,7 @@ fn damage_in_a_sealed_segment_preserves_later_records() {
     machine.fill(&log, 1);
     let lost = skip(&machine, &log).unwrap();
     assert_eq!(lost.len(), 1);
-    assert_eq!(lost[0].to.0 - lost[0].from.0, FRAME);
+    assert_eq!(lost[0].to.0 - lost[0].from.0, OFFSETS_PER_FRAME);
     check(&machine, &log, &lost, 1010);
     // A read stops before the lost range, and the log reports the loss at that offset.
     let (reader, from) = (log.clone(), lost[0].from);
@@ -181,7 +181,7 @@ fn a_missing_segment_loses_only_its_records() {
 }
 
 #[test]
-fn a_zeroed_range_over_several_writes_is_one_loss() {
+fn damage_over_several_writes_is_one_lost_range() {
     let mut machine = Machine::new(4, TopicSettings::default());
     let (log, _) = machine.open();
     machine.fill(&log, 50);
@@ -228,7 +228,11 @@ fn a_crash_while_skipping_damage_loses_no_more_records() {
         result.unwrap();
         let lost = log.lost();
         assert_eq!(lost.len(), 1, "point {point}");
-        assert_eq!(lost[0].to.0 - lost[0].from.0, FRAME, "point {point}");
+        assert_eq!(
+            lost[0].to.0 - lost[0].from.0,
+            OFFSETS_PER_FRAME,
+            "point {point}"
+        );
         check(&next, &log, &lost, 600);
         next.fill(&log, 3);
         drop(log);
@@ -254,9 +258,9 @@ fn replicated_records_are_truncated_to_be_copied_again() {
     machine.disk.flip(&last.0, at + 100, 3).unwrap();
     let (log, _) = machine.restart();
     assert!(log.has_damage());
-    let cutter = log.clone();
+    let task_log = log.clone();
     machine
-        .run(async move { cutter.cut_damage().await })
+        .run(async move { task_log.cut_damage().await })
         .unwrap();
     let end = first_offset(&last.0);
     assert_eq!((log.accepted_end(), log.has_damage()), (Offset(end), false));
@@ -275,8 +279,8 @@ fn records_deleted_mid_segment_are_readable_only_by_replicas() {
     let machine = Machine::new(8, small());
     let (log, _) = machine.open();
     machine.fill(&log, 100);
-    let mover = log.clone();
-    let start = machine.run(async move { mover.set_log_start(Offset(555)).await });
+    let task_log = log.clone();
+    let start = machine.run(async move { task_log.set_log_start(Offset(555)).await });
     assert_eq!(start.unwrap(), Offset(555));
     let ends = log.ends();
     assert!(ends.stored < ends.start && ends.start == Offset(555));
@@ -328,10 +332,10 @@ fn random_damage_loses_only_affected_batches() {
         let mut machine = Machine::new(seed, settings);
         let (log, _) = machine.open();
         machine.fill(&log, 20 + rng.u64(..80));
-        let (end, closing) = (log.accepted_end().0, log.clone());
+        let (end, task_log) = (log.accepted_end().0, log.clone());
         // Otherwise corruption of the last write would look like a crash.
         machine
-            .run(async move { closing.confirm_last_write().await })
+            .run(async move { task_log.confirm_last_write().await })
             .unwrap();
         drop(log);
         let (stored, files) = (frames(&machine), segments(&machine));

@@ -99,11 +99,11 @@ fn damage_is_reported_only_when_reached() {
     let (path, _) = first.expect("the first segment");
     // Corrupt the fifth block, which read-ahead from the first would include.
     machine.disk.flip(path, 600_000, 3).unwrap();
-    let reading = log.clone();
+    let reader = log.clone();
     let (bytes_read, error) = machine.run(async move {
         let (mut at, mut bytes_read) = (Offset(0), 0);
         loop {
-            match reading.read(at, 10_000_000, Offset(u64::MAX)).await {
+            match reader.read(at, 10_000_000, Offset(u64::MAX)).await {
                 Ok(runs) => {
                     at = runs.last().expect("the read returns data").next;
                     bytes_read += runs.iter().map(|run| run.as_bytes().len()).sum::<usize>();

@@ -7,8 +7,8 @@ use millrace_model::{Frame, LeaderEpoch, LogId, Offset, PartitionId, TopicSettin
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::disk::{BLOCK_LEN, Disk as _, Durability, File as _, OpenMode};
 use millrace_storage::{
-    CopyRequest, JournalDrained, JournalGrowth, JournalPlan, Latch, Log, SharedJournal, Storage,
-    StorageLimits,
+    CopyRequest, JournalDrainReport, JournalGrowth, JournalPlan, Latch, Log, SharedJournal,
+    Storage, StorageLimits,
 };
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -30,7 +30,7 @@ fn open_journal(machine: &Machine) {
 }
 
 /// A log that uses a journal.
-fn journaled(machine: &Machine) -> Log<MemoryDisk> {
+fn open_journaled_log(machine: &Machine) -> Log<MemoryDisk> {
     open_journal(machine);
     let (log, _) = machine.open();
     let task_log = log.clone();
@@ -82,7 +82,7 @@ fn a_new_journal_grows_until_its_deadline_or_maximum_size() {
             .run(async move { storage.open_journal(0, &plan).await })
             .unwrap();
         let machine = after_crash(&machine, 2);
-        let log = journaled(&machine);
+        let log = open_journaled_log(&machine);
         assert_eq!(machine.storage.journal_stats().unwrap().blocks, blocks);
         // Wraps around the largest file.
         for _ in 0..100 {
@@ -97,7 +97,7 @@ fn a_new_journal_grows_until_its_deadline_or_maximum_size() {
 #[test]
 fn records_only_in_the_journal_are_readable_and_recovered() {
     let machine = Machine::new(1, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     for _ in 0..5 {
         journal(&machine, &log);
     }
@@ -109,7 +109,7 @@ fn records_only_in_the_journal_are_readable_and_recovered() {
     let machine = after_crash(&machine, 2);
     open_journal(&machine);
     let (log, report) = machine.open();
-    assert_eq!((report.scanned, log.written_end()), (0, Offset(0)));
+    assert_eq!((report.scanned_bytes, log.written_end()), (0, Offset(0)));
     assert_eq!(machine.records(&log, Offset(0)), expected(0..50));
     // The log continues in its own files and no longer needs the journal.
     machine.fill(&log, 1);
@@ -122,7 +122,7 @@ fn records_only_in_the_journal_are_readable_and_recovered() {
 #[test]
 fn tail_cache_accounts_for_full_blocks_of_small_runs() {
     let machine = Machine::new(1, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     for _ in 0..5 {
         journal(&machine, &log);
     }
@@ -135,7 +135,7 @@ fn tail_cache_accounts_for_full_blocks_of_small_runs() {
     let (machine, log) = recovered(&machine, 2);
     assert_eq!(machine.storage.stats().tail_bytes, 5 * BLOCK_LEN);
     // Logs that share a block count it once.
-    let other = other(&machine);
+    let other = open_other_log(&machine);
     append(&log, 50);
     let batch = support::batch(0, None);
     other.append_batch(now(), &[batch]).unwrap();
@@ -148,7 +148,7 @@ fn tail_cache_accounts_for_full_blocks_of_small_runs() {
 #[test]
 fn a_full_journal_falls_back_to_direct_writes() {
     let machine = Machine::new(4, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     let mut journaled = 0;
     while journaled < 1_000 {
         append(&log, log.accepted_end().0);
@@ -171,7 +171,7 @@ fn a_full_journal_falls_back_to_direct_writes() {
 #[test]
 fn another_brokers_journal_is_not_replayed() {
     let other_machine = Machine::new(31, small());
-    let log = journaled(&other_machine);
+    let log = open_journaled_log(&other_machine);
     for _ in 0..5 {
         journal(&other_machine, &log);
     }
@@ -182,7 +182,7 @@ fn another_brokers_journal_is_not_replayed() {
     let bytes = other_machine.disk.content(&path).unwrap();
 
     let machine = Machine::new(32, small());
-    machine.fill(&journaled(&machine), 1);
+    machine.fill(&open_journaled_log(&machine), 1);
     let machine = after_crash(&machine, 33);
     let disk = machine.disk.clone();
     machine.run(async move {
@@ -209,7 +209,7 @@ fn another_brokers_journal_is_not_replayed() {
 #[test]
 fn a_log_with_an_unknown_generation_is_not_shortened() {
     let machine = Machine::new(5, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     journal(&machine, &log);
     let machine = after_crash(&machine, 6);
     let start = PathBuf::from(format!("/data/logs/{ID}/log-start"));
@@ -225,7 +225,7 @@ fn a_log_with_an_unknown_generation_is_not_shortened() {
 fn a_failed_write_does_not_replace_a_later_write() {
     for seed in 0..60 {
         let machine = Machine::new(seed, small());
-        let log = journaled(&machine);
+        let log = open_journaled_log(&machine);
         journal(&machine, &log);
         append(&log, 10);
         machine.disk.fail(Operation::Write, 0);
@@ -253,7 +253,7 @@ const OTHER: LogId = LogId {
     ..ID
 };
 
-fn drain(machine: &Machine) -> JournalDrained {
+fn drain(machine: &Machine) -> JournalDrainReport {
     let storage = machine.storage.clone();
     let drained = machine.run(async move { storage.drain_journal(0, now()).await });
     drained.unwrap()
@@ -275,14 +275,14 @@ fn runs(machine: &Machine) -> usize {
 #[test]
 fn logs_recover_without_a_drained_journal() {
     let machine = Machine::new(8, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     for _ in 0..4 {
         journal(&machine, &log);
     }
     let machine = after_crash(&machine, 9);
     let drained = drain(&machine);
     assert_eq!(
-        (drained.logs, drained.damaged, drained.gone),
+        (drained.logs, drained.damaged, drained.deleted),
         (1, vec![], vec![])
     );
     // Opened without any journal.
@@ -290,7 +290,7 @@ fn logs_recover_without_a_drained_journal() {
     assert_eq!(machine.records(&log, Offset(0)), expected(0..40));
     assert_eq!(log.written_end(), Offset(40));
     let machine = after_crash(&machine, 10);
-    assert_eq!(drain(&machine), JournalDrained::default());
+    assert_eq!(drain(&machine), JournalDrainReport::default());
     assert_eq!(runs(&machine), 0);
     let storage = machine.storage.clone();
     let names = machine.run(async move {
@@ -305,7 +305,7 @@ fn logs_recover_without_a_drained_journal() {
 #[test]
 fn a_crash_during_a_drain_loses_nothing() {
     let machine = Machine::new(11, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     for _ in 0..4 {
         journal(&machine, &log);
     }
@@ -338,7 +338,7 @@ fn a_crash_during_a_drain_loses_nothing() {
 #[test]
 fn draining_does_not_recreate_a_removed_log() {
     let machine = Machine::new(13, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     journal(&machine, &log);
     let machine = after_crash(&machine, 14);
     let disk = machine.disk.clone();
@@ -348,7 +348,7 @@ fn draining_does_not_recreate_a_removed_log() {
         disk.remove_dir_all(&removed).await.unwrap();
         disk.sync_dir(removed.parent().unwrap()).await.unwrap();
     });
-    assert_eq!(drain(&machine).gone, [ID]);
+    assert_eq!(drain(&machine).deleted, [ID]);
     assert_eq!(machine.disk.files(&dir), []);
     assert_eq!(runs(&machine), 0);
 }
@@ -356,7 +356,7 @@ fn draining_does_not_recreate_a_removed_log() {
 #[test]
 fn statistics_show_journal_contents_and_their_owners() {
     let machine = Machine::new(15, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     let (storage, settings) = (machine.storage.clone(), machine.settings.clone());
     let opening = async move {
         storage
@@ -406,7 +406,7 @@ fn statistics_show_journal_contents_and_their_owners() {
 fn a_closed_journal_reopens_empty() {
     for seed in 0..40 {
         let machine = Machine::new(seed, small());
-        let log = journaled(&machine);
+        let log = open_journaled_log(&machine);
         for _ in 0..seed {
             journal(&machine, &log);
             machine.write(&log);
@@ -435,7 +435,7 @@ fn a_closed_journal_reopens_empty() {
 #[test]
 fn a_journal_waiter_learns_when_to_write_directly() {
     let machine = Machine::new(20, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     append(&log, 0);
     assert!(log.can_join_journal() && !log.awaits_journal());
     assert!(
@@ -458,7 +458,7 @@ fn a_journal_waiter_learns_when_to_write_directly() {
 #[test]
 fn a_previously_journaled_log_joins_a_new_journal() {
     let machine = Machine::new(22, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     journal(&machine, &log);
     let mut machine = after_crash(&machine, 23);
     let storage = machine.storage.clone();
@@ -498,7 +498,7 @@ async fn recover(storage: Storage<MemoryDisk>, settings: Rc<TopicSettings>, epoc
 #[test]
 fn a_crash_at_each_point_of_a_recovery_changes_nothing() {
     let machine = Machine::new(21, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     machine.fill(&log, 2);
     for _ in 0..4 {
         journal(&machine, &log);
@@ -518,8 +518,8 @@ fn a_crash_at_each_point_of_a_recovery_changes_nothing() {
         // Crash twice at the same point, by power loss or process exit.
         for seed in [point, point + 1] {
             crashed.disk.crash_after(point);
-            let ended = crashed.tasks.block_on(recovering(&crashed));
-            if ended.is_ok() {
+            let result = crashed.tasks.block_on(recovering(&crashed));
+            if result.is_ok() {
                 break;
             }
             crashed.tasks.kill_all();
@@ -540,7 +540,7 @@ fn a_crash_at_each_point_of_a_recovery_changes_nothing() {
 }
 
 /// Opens [`OTHER`], which uses the journal.
-fn other(machine: &Machine) -> Log<MemoryDisk> {
+fn open_other_log(machine: &Machine) -> Log<MemoryDisk> {
     let (storage, settings) = (machine.storage.clone(), machine.settings.clone());
     let opening = async move {
         let opened = storage
@@ -567,18 +567,21 @@ fn append_via_journal(machine: &Machine, log: &Log<MemoryDisk>) -> bool {
 #[test]
 fn a_failed_log_does_not_pin_journal_chunks() {
     let machine = Machine::new(23, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     journal(&machine, &log);
     journal(&machine, &log);
     append(&log, 20);
     machine.disk.fail(Operation::Write, 0);
     machine.write(&log);
     assert!(matches!(log.latch_reason(), Some(Latch::Failed(_))));
-    let other = other(&machine);
-    let passed = (0..200)
+    let other = open_other_log(&machine);
+    let journaled_appends = (0..200)
         .filter(|_| append_via_journal(&machine, &other))
         .count();
-    assert!(passed > 150, "{passed} of 200 appends used the journal");
+    assert!(
+        journaled_appends > 150,
+        "{journaled_appends} of 200 appends used the journal"
+    );
     let stats = machine.storage.journal_stats().unwrap();
     assert!(stats.relocated_bytes > 5 * 4096, "{stats:?}");
     // The journal's records of the failed log are still valid.
@@ -589,23 +592,26 @@ fn a_failed_log_does_not_pin_journal_chunks() {
 #[test]
 fn a_crash_while_relocating_runs_does_not_pin_chunks() {
     let machine = Machine::new(29, small());
-    journal(&machine, &journaled(&machine));
+    journal(&machine, &open_journaled_log(&machine));
     let machine = after_crash(&machine, 30);
     open_journal(&machine);
-    let passing = other(&machine);
+    let other_log = open_other_log(&machine);
     machine.disk.record();
     while machine.storage.journal_stats().unwrap().relocated_bytes == 0 {
-        append_via_journal(&machine, &passing);
+        append_via_journal(&machine, &other_log);
     }
     for changes in 0..=machine.disk.recorded() {
         let disk = machine.disk.prefix(changes, 31);
         let machine = Machine::with_disk(disk, 31, small(), machine.epoch + 1);
         open_journal(&machine);
-        let other = other(&machine);
-        let passed = (0..60)
+        let other = open_other_log(&machine);
+        let journaled_appends = (0..60)
             .filter(|_| append_via_journal(&machine, &other))
             .count();
-        assert!(passed > 30, "{passed} of 60 after {changes} changes");
+        assert!(
+            journaled_appends > 30,
+            "{journaled_appends} of 60 after {changes} changes"
+        );
         let (log, _) = machine.open();
         assert_eq!(machine.records(&log, Offset(0)), expected(0..10));
     }
@@ -614,15 +620,18 @@ fn a_crash_while_relocating_runs_does_not_pin_chunks() {
 #[test]
 fn runs_of_a_removed_log_are_kept_until_released() {
     let machine = Machine::new(25, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     journal(&machine, &log);
     let machine = after_crash(&machine, 26);
     open_journal(&machine);
-    let other = other(&machine);
-    let passed = (0..100)
+    let other = open_other_log(&machine);
+    let journaled_appends = (0..100)
         .filter(|_| append_via_journal(&machine, &other))
         .count();
-    assert!(passed > 70, "{passed} of 100 appends used the journal");
+    assert!(
+        journaled_appends > 70,
+        "{journaled_appends} of 100 appends used the journal"
+    );
     let held_bytes = || machine.storage.journal_stats().unwrap().held_bytes;
     assert!(held_bytes() > 0);
     assert_eq!(machine.storage.journal_oldest(9), [ID]);
@@ -638,7 +647,7 @@ fn runs_of_a_removed_log_are_kept_until_released() {
 fn records_are_replicated_during_the_journal_write() {
     for fails in [false, true] {
         let machine = Machine::new(27, small());
-        let log = journaled(&machine);
+        let log = open_journaled_log(&machine);
         log.stream_writes(true);
         journal(&machine, &log);
         append(&log, 10);
@@ -679,7 +688,7 @@ fn records_are_replicated_during_the_journal_write() {
 #[test]
 fn records_that_are_missing_before_those_in_the_journal_can_be_skipped() {
     let machine = Machine::new(29, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     machine.fill(&log, 1);
     for _ in 0..3 {
         journal(&machine, &log);
@@ -722,7 +731,7 @@ fn journal_records_after_damage_are_backed_up_and_served_to_replicas() {
     let dir = Path::new("/data/logs").join(ID.to_string());
     for is_in_journal in [false, true] {
         let machine = Machine::new(29, small());
-        let log = journaled(&machine);
+        let log = open_journaled_log(&machine);
         machine.fill(&log, 2);
         for _ in 0..3 {
             journal(&machine, &log);
@@ -764,7 +773,7 @@ fn base_offsets(mut frames: &[u8]) -> Vec<u64> {
 fn a_drained_journal_leaves_a_hole_in_the_log_where_it_had_one() {
     for in_log in [0, 1] {
         let machine = Machine::new(33, small());
-        let log = journaled(&machine);
+        let log = open_journaled_log(&machine);
         machine.fill(&log, in_log);
         for _ in 0..3 {
             journal(&machine, &log);
@@ -796,7 +805,7 @@ fn a_drained_journal_leaves_a_hole_in_the_log_where_it_had_one() {
 /// write was recovered and whether it survived the power loss.
 fn killed_and_powered_off(seed: u64) -> (bool, bool) {
     let machine = Machine::new(seed, small());
-    let log = journaled(&machine);
+    let log = open_journaled_log(&machine);
     journal(&machine, &log);
     append(&log, 10);
     assert!(log.join_journal());

@@ -16,7 +16,7 @@ struct Producer {
     rng: fastrand::Rng,
     time: Timestamp,
     /// When each frame of ten records was appended.
-    appended: Vec<Timestamp>,
+    append_times: Vec<Timestamp>,
 }
 
 impl Producer {
@@ -37,10 +37,10 @@ impl Producer {
             machine,
             rng: fastrand::Rng::with_seed(seed),
             time: now(),
-            appended: Vec::new(),
+            append_times: Vec::new(),
         };
         while producer.log.deferred_from().is_none() {
-            assert!(producer.appended.len() < 2_000, "no block is deferred");
+            assert!(producer.append_times.len() < 2_000, "no block is deferred");
             producer.step();
         }
         producer
@@ -51,7 +51,7 @@ impl Producer {
             self.log
                 .append(self.time, &[frame(self.log.accepted_end().0, None)])
                 .unwrap();
-            self.appended.push(self.time);
+            self.append_times.push(self.time);
         }
         self.tick();
     }
@@ -69,7 +69,7 @@ impl Producer {
             log.prepare_space().await;
         });
         let due = self
-            .appended
+            .append_times
             .partition_point(|it| it.0 + FLUSH_MS <= time.0);
         assert!(self.log.durable_end().0 >= 10 * due as u64);
     }
@@ -145,9 +145,9 @@ fn a_deferred_block_is_written_to_the_directory_that_the_log_has_moved_to() {
     let other = home.sibling(machine.disk.clone(), "/other".into());
     machine.run(async move {
         for (source, target) in [(&home, &other), (&other, &home)] {
-            let mut moving = LogMove::to(target);
-            moving.add(&log).await.unwrap();
-            let copied = moving.pause().await.unwrap().copy_rest().await.unwrap();
+            let mut log_move = LogMove::to(target);
+            log_move.add(&log).await.unwrap();
+            let copied = log_move.pause().await.unwrap().copy_rest().await.unwrap();
             copied.commit(async { Ok::<(), ()>(()) }).await.unwrap();
             source.discard_copy(log.id()).await.unwrap();
         }

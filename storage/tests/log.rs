@@ -69,7 +69,7 @@ fn nothing_is_acknowledged_before_it_is_durable() {
 }
 
 #[test]
-fn a_group_forms_while_a_write_is_in_flight() {
+fn appends_are_batched_while_a_write_is_in_flight() {
     let machine = Machine::new(3, TopicSettings::default());
     let (log, _) = machine.open();
     for n in 0..500 {
@@ -208,8 +208,8 @@ fn blocks_are_contiguous_back_to_the_log_start() {
     let mut machine = Machine::new(17, small());
     let (log, _) = machine.open();
     machine.fill(&log, 200);
-    let mover = log.clone();
-    let moved = machine.run(async move { mover.set_log_start(Offset(555)).await });
+    let task_log = log.clone();
+    let moved = machine.run(async move { task_log.set_log_start(Offset(555)).await });
     moved.unwrap();
     drop(log);
     let (log, _) = machine.restart();
@@ -236,9 +236,9 @@ fn the_log_start_offset_advances_and_persists() {
     let (log, _) = machine.open();
     machine.fill(&log, 100);
     let segments = log.stats().segments;
-    let mover = log.clone();
+    let task_log = log.clone();
     let start = machine
-        .run(async move { mover.set_log_start(Offset(555)).await })
+        .run(async move { task_log.set_log_start(Offset(555)).await })
         .unwrap();
     assert_eq!(start, Offset(555));
     assert!(log.stats().segments < segments);
@@ -266,9 +266,9 @@ fn offsets_continue_after_retention_removes_all_segments() {
     machine.write(&log);
     machine.fill(&log, 50);
     assert!(log.next_deadline().is_some());
-    let keeper = log.clone();
-    let done = machine.run(async move { keeper.maintain(Timestamp(2_000_000)).await });
-    assert!(done.sealed == 1 && done.removed > 1, "{done:?}");
+    let task_log = log.clone();
+    let report = machine.run(async move { task_log.maintain(Timestamp(2_000_000)).await });
+    assert!(report.sealed == 1 && report.removed > 1, "{report:?}");
     assert_eq!((log.log_start(), log.stats().segments), (Offset(510), 0));
     drop(log);
     let (log, _) = machine.restart();
@@ -292,8 +292,8 @@ fn recycled_files_are_reused() {
     let (log, _) = machine.open();
     for _ in 0..40 {
         machine.fill(&log, 20);
-        let keeper = log.clone();
-        machine.run(async move { keeper.maintain(now()).await });
+        let task_log = log.clone();
+        machine.run(async move { task_log.maintain(now()).await });
     }
     assert!(log.log_start() > Offset(0));
     assert!(machine.storage.stats().recycled_bytes > 0);
@@ -317,9 +317,9 @@ fn segments_beyond_retention_are_due_at_once() {
     assert!(log.next_deadline() > Some(now()));
     machine.fill(&log, 200);
     assert!(log.next_deadline() <= Some(now()));
-    let keeper = log.clone();
-    let maintained = machine.run(async move { keeper.maintain(now()).await });
-    assert!(maintained.removed > 0);
+    let task_log = log.clone();
+    let report = machine.run(async move { task_log.maintain(now()).await });
+    assert!(report.removed > 0);
     assert!(log.next_deadline() > Some(now()));
 }
 
@@ -329,9 +329,9 @@ fn truncation_removes_whole_frames_and_segments() {
         let mut machine = Machine::new(11, small());
         let (log, _) = machine.open();
         machine.fill(&log, 100);
-        let cutter = log.clone();
+        let task_log = log.clone();
         machine
-            .run(async move { cutter.truncate(Offset(to)).await })
+            .run(async move { task_log.truncate(Offset(to)).await })
             .unwrap();
         assert_eq!(log.accepted_end(), Offset(expected_end), "to {to}");
         machine.fill(&log, 3);
@@ -366,10 +366,10 @@ fn cached_writes_are_acknowledged_at_once_and_flushed_when_due() {
     );
     let due = log.next_deadline().unwrap();
     assert_eq!(due, Timestamp(now().0 + 50));
-    let keeper = log.clone();
+    let task_log = log.clone();
     assert!(
         machine
-            .run(async move { keeper.maintain(due).await })
+            .run(async move { task_log.maintain(due).await })
             .flushed
     );
     assert_eq!(log.durable_end(), Offset(10));
@@ -424,10 +424,11 @@ fn a_log_can_be_removed_during_any_operation() {
         for n in 40..80 {
             append(&log, n * 10);
         }
-        let (writing, closing, storage) = (log.clone(), log.clone(), machine.storage.clone());
+        let (writer_log, closing_log, storage) =
+            (log.clone(), log.clone(), machine.storage.clone());
         let tasks = &machine.tasks;
-        tasks.spawn(async move { writing.write_pending().await });
-        tasks.spawn(async move { closing.confirm_last_write().await });
+        tasks.spawn(async move { writer_log.write_pending().await });
+        tasks.spawn(async move { closing_log.confirm_last_write().await });
         machine
             .run(async move { storage.remove_log(ID).await })
             .unwrap();
@@ -466,9 +467,9 @@ fn an_idle_log_releases_memory_and_reads_from_files() {
     let machine = Machine::new(15, small());
     let (log, _) = machine.open();
     machine.fill(&log, 20);
-    let keeper = log.clone();
-    let done = machine.run(async move { keeper.maintain(Timestamp(now().0 + 60_000)).await });
-    assert!(done.released > 0);
+    let task_log = log.clone();
+    let report = machine.run(async move { task_log.maintain(Timestamp(now().0 + 60_000)).await });
+    assert!(report.released > 0);
     assert!(log.stats().memory_bytes < 12 << 10, "{:?}", log.stats());
     assert_eq!(machine.records(&log, Offset(0)), expected(0..200));
 }
@@ -484,8 +485,8 @@ fn an_idle_log_keeps_its_tail_without_memory_pressure() {
     machine.storage.set_reader_memory(memory(1 << 20));
     machine.fill(&log, 20);
     let tail_bytes = machine.storage.stats().tail_bytes;
-    let keeper = log.clone();
-    machine.run(async move { keeper.maintain(Timestamp(now().0 + 60_000)).await });
+    let task_log = log.clone();
+    machine.run(async move { task_log.maintain(Timestamp(now().0 + 60_000)).await });
     assert!(tail_bytes > 0 && machine.storage.stats().tail_bytes == tail_bytes);
     machine.storage.set_reader_memory(memory(0));
     while machine.storage.trim() {}

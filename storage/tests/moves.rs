@@ -61,14 +61,16 @@ impl Broker {
     }
 
     async fn copy(&self) -> Result<LogMove<MemoryDisk>, ChangeError> {
-        let mut moving = LogMove::to(self.unused());
-        moving.add(&self.log).await?;
-        let _ = moving.copy(async |_, _| ControlFlow::Continue(())).await?;
-        Ok(moving)
+        let mut log_move = LogMove::to(self.unused());
+        log_move.add(&self.log).await?;
+        let _ = log_move
+            .copy(async |_, _| ControlFlow::Continue(()))
+            .await?;
+        Ok(log_move)
     }
 
-    async fn finish(&self, moving: LogMove<MemoryDisk>) -> Result<(), ChangeError> {
-        moving
+    async fn finish(&self, log_move: LogMove<MemoryDisk>) -> Result<(), ChangeError> {
+        log_move
             .pause()
             .await?
             .copy_rest()
@@ -242,10 +244,10 @@ fn deletions_and_truncations_during_the_copy_reach_the_target() {
         let (machine, broker) = filled(end, small());
         let log = broker.log.clone();
         machine.run(async move {
-            let moving = broker.copy().await.unwrap();
+            let log_move = broker.copy().await.unwrap();
             broker.log.set_log_start(Offset(250)).await.unwrap();
             broker.log.truncate(Offset(end)).await.unwrap();
-            broker.finish(moving).await.unwrap();
+            broker.finish(log_move).await.unwrap();
         });
         assert_eq!(machine.records(&log, Offset(250)), expected(250..end));
         machine.fill(&log, 40);

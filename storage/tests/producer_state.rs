@@ -68,7 +68,7 @@ fn is_first_remembered(log: &MemoryLog) -> bool {
 #[test]
 fn the_first_of_50_000_producers_is_remembered_by_leader_follower_and_recovery() {
     let settings = || TopicSettings {
-        // The last snapshot has more than 10,000 producers, and more are replayed behind it.
+        // The last snapshot has more than 10,000 producers, and more are replayed after it.
         segment_bytes: 3 << 20,
         ..small()
     };

@@ -35,7 +35,7 @@ fn with_caching() -> TopicSettings {
 /// A truncation is interrupted by a process exit and completed after the restart. A later power
 /// loss or a corrupt copy of log-start must not repeat it.
 #[test]
-fn a_cancelled_truncation_is_not_reapplied() {
+fn an_interrupted_truncation_is_not_reapplied() {
     for point in 0..90 {
         let machine = Machine::new(3, small());
         let (log, _) = machine.open();
@@ -150,10 +150,10 @@ fn producers_below_the_log_start_are_retained() {
         }
         let start = end_of_first_segment(&machine);
         machine.disk.crash_after(point);
-        let mover = log.clone();
+        let task_log = log.clone();
         machine
             .tasks
-            .spawn(async move { mover.set_log_start(Offset(start)).await });
+            .spawn(async move { task_log.set_log_start(Offset(start)).await });
         machine.tasks.run_until_stalled();
         machine.tasks.kill_all();
         drop(log);
@@ -266,14 +266,14 @@ fn expired_segments_are_removed_once_by_concurrent_checks() {
         let (log, _) = machine.open();
         machine.fill(&log, 100);
         let later = Timestamp(now().0 + 60_000);
-        let maintenance_tasks = [log.clone(), log.clone(), log.clone()].map(|keeper| {
+        let maintenance_tasks = [log.clone(), log.clone(), log.clone()].map(|handle| {
             machine
                 .tasks
-                .spawn(async move { keeper.maintain(later).await })
+                .spawn(async move { handle.maintain(later).await })
         });
         let mut removed = 0;
-        for keeper in maintenance_tasks {
-            removed += machine.run(keeper).removed;
+        for handle in maintenance_tasks {
+            removed += machine.run(handle).removed;
         }
         assert!(removed > 1, "{removed}");
         assert_eq!(log.log_start(), Offset(1000));
@@ -292,9 +292,9 @@ fn retention_on_a_full_disk_leaves_a_file_with_the_end_offset() {
     let mut machine = Machine::new(5, settings);
     let (log, _) = machine.open();
     machine.fill(&log, 100);
-    let (keeper, later) = (log.clone(), Timestamp(now().0 + 2_000));
-    let sealed = machine.run(async move { keeper.maintain_due(later).await });
-    assert_eq!(sealed.sealed, 1);
+    let (task_log, later) = (log.clone(), Timestamp(now().0 + 2_000));
+    let report = machine.run(async move { task_log.maintain_due(later).await });
+    assert_eq!(report.sealed, 1);
     log.append(later, &[frame(1000, None)]).unwrap();
     machine.disk.set_capacity(Some(machine.disk.allocated()));
     assert!(
@@ -344,8 +344,8 @@ fn a_backward_clock_step_does_not_delay_flushes() {
     assert_eq!(log.durable_end(), Offset(0));
     let due = log.next_deadline().unwrap();
     assert!(due < now(), "{due:?}");
-    let keeper = log.clone();
-    machine.run(async move { keeper.maintain(due).await });
+    let task_log = log.clone();
+    machine.run(async move { task_log.maintain(due).await });
     assert_eq!(log.durable_end(), Offset(20));
 }
 
@@ -366,10 +366,10 @@ fn a_reader_does_not_treat_truncation_as_damage() {
             uncached_limits,
         );
         let (log, _) = machine.open();
-        let cut = log.clone();
+        let task_log = log.clone();
         machine
             .tasks
-            .spawn(async move { cut.truncate(Offset(30)).await.unwrap() });
+            .spawn(async move { task_log.truncate(Offset(30)).await.unwrap() });
         let first = machine.run(async move {
             for _ in 0..delay {
                 futures_lite::future::yield_now().await;

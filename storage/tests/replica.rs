@@ -56,8 +56,8 @@ fn leader(machine: &Machine) -> MemoryLog {
 }
 
 fn assert_same(leader: (&Machine, &MemoryLog), follower: (&Machine, &MemoryLog)) {
-    let (ends, of_leader) = (follower.1.ends(), leader.1.ends());
-    assert_eq!(ends.accepted, of_leader.accepted);
+    let (ends, leader_ends) = (follower.1.ends(), leader.1.ends());
+    assert_eq!(ends.accepted, leader_ends.accepted);
     assert_eq!(epochs(follower.1), epochs(leader.1));
     assert_eq!(follower.1.producers(), leader.1.producers());
     let from = Offset(0);
@@ -152,8 +152,8 @@ fn hostile_runs_are_rejected() {
     assert!(ReplicaRun::check(other_partition, vec![all_frames.clone()]).is_err());
     assert!(ReplicaRun::check(ID, Vec::new()).is_err());
     for len in [1, 63, 64, 100, bytes.len() - 1] {
-        let cut = Bytes::copy_from_slice(&bytes[..len]);
-        assert!(run_of(cut, &mut random).is_err(), "{len} bytes");
+        let truncated = Bytes::copy_from_slice(&bytes[..len]);
+        assert!(run_of(truncated, &mut random).is_err(), "{len} bytes");
     }
     // Two frames that are not contiguous.
     let first_frame = leading_frames(&bytes, 10);
@@ -211,9 +211,9 @@ fn truncation_rebuilds_epochs_and_producer_state() {
         let log = log.clone();
         async move { log.write_pending().await }
     });
-    let cutter = log.clone();
+    let task_log = log.clone();
     other
-        .run(async move { cutter.truncate(Offset(150)).await })
+        .run(async move { task_log.truncate(Offset(150)).await })
         .unwrap();
     assert_eq!(log.ends().accepted, Offset(150));
     assert_eq!(epochs(&log), [(2, 0), (3, 120)]);
@@ -235,7 +235,7 @@ fn power_loss_during_a_follower_append() {
     let machine = Machine::new(1, small());
     let leader_log = leader(&machine);
     let bytes = machine.read_all(&leader_log, Offset(0));
-    let live = |other: &Machine, acked: &std::rc::Rc<std::cell::Cell<u64>>| {
+    let run_follower = |other: &Machine, acked: &std::rc::Rc<std::cell::Cell<u64>>| {
         let (storage, settings) = (other.storage.clone(), other.settings.clone());
         let acked = std::rc::Rc::clone(acked);
         let (bytes, mut random) = (bytes.clone(), fastrand::Rng::with_seed(6));
@@ -257,7 +257,7 @@ fn power_loss_during_a_follower_append() {
         other.tasks.run_until_stalled();
     };
     let baseline = Machine::new(2, small());
-    live(&baseline, &std::rc::Rc::default());
+    run_follower(&baseline, &std::rc::Rc::default());
     let points = baseline.disk.io_points();
     assert!(points > 20, "{points}");
     for point in 0..points {
@@ -265,7 +265,7 @@ fn power_loss_during_a_follower_append() {
         let other = Machine::with_disk(disk.clone(), 2, small(), 1);
         let acked = std::rc::Rc::default();
         disk.crash_after(point);
-        live(&other, &acked);
+        run_follower(&other, &acked);
         other.tasks.kill_all();
         let disk = disk.crash(&mut fastrand::Rng::with_seed(point));
         let other = Machine::with_disk(disk, point, small(), 2);
@@ -487,14 +487,14 @@ fn rolls_back_replicated_records(seed: u64) -> bool {
     machine.disk.set_nearly_full(true);
     while log.latch_reason().is_none() {
         append_blocks(&log, log.accepted_end().0);
-        let (writes, watched) = (log.clone(), log.clone());
+        let (writer, observer) = (log.clone(), log.clone());
         machine
             .tasks
-            .spawn(async move { writes.write_pending().await });
+            .spawn(async move { writer.write_pending().await });
         let sent = machine.run(async move {
             let mut sent = Offset(0);
             for _ in 0..100 {
-                sent = sent.max(watched.ends().streamable);
+                sent = sent.max(observer.ends().streamable);
                 yield_now().await;
             }
             sent
@@ -562,17 +562,17 @@ fn a_full_disk_leaves_no_unsynced_bulk_writes() {
     append(&log, 0);
     let one_block = machine.disk.allocated() + 4096;
     machine.disk.set_capacity(Some(one_block));
-    let (writes, appends) = (log.clone(), log.clone());
+    let (writer, producer) = (log.clone(), log.clone());
     // More data is pending when the first write completes, so no sync follows it.
     machine.tasks.spawn(async move {
-        while appends.needs_writer() {
+        while producer.needs_writer() {
             yield_now().await;
         }
-        append_blocks(&appends, 10);
+        append_blocks(&producer, 10);
     });
     machine
         .tasks
-        .spawn(async move { writes.write_pending().await });
+        .spawn(async move { writer.write_pending().await });
     machine.tasks.run_until_stalled();
     assert_eq!(log.latch_reason(), Some(Latch::Full));
     let ends = log.ends();

@@ -285,7 +285,7 @@ fn a_hold_is_stored_only_after_its_layout_upgrade_and_never_prevents_deletion() 
         let (mut machine, log) = filled(eager());
         machine
             .storage
-            .before_tiering(std::rc::Rc::new(move |is_held| {
+            .set_layout_upgrade(std::rc::Rc::new(move |is_held| {
                 Box::pin(std::future::ready(match is_held && !can_upgrade {
                     true => Err(std::io::Error::other("the disk is full")),
                     false => Ok(()),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use millctl::broker::build_binary;
 use millrace_tools::crash::churn::ChurnTest;
-use millrace_tools::crash::{CrashTest, Failed, Options, Totals};
+use millrace_tools::crash::{CrashTest, CycleFailure, Options, Totals};
 
 const PRODUCE_CYCLES: u64 = 24;
 const CREATE_DELETE_CYCLES: u64 = 12;
@@ -24,11 +24,11 @@ fn options(dir: PathBuf, cycles: u64) -> Options {
 }
 
 /// Returns the totals. On failure, keeps the directory and prints its path.
-fn expect_success(dir: tempfile::TempDir, outcome: Result<Totals, Failed>) -> Totals {
-    outcome.unwrap_or_else(|failed| {
+fn expect_success(dir: tempfile::TempDir, outcome: Result<Totals, CycleFailure>) -> Totals {
+    outcome.unwrap_or_else(|failure| {
         let path = dir.keep();
         panic!(
-            "{failed}\nthe data and the broker's log are kept in {}",
+            "{failure}\nthe data and the broker's log are kept in {}",
             path.display()
         )
     })
@@ -99,8 +99,8 @@ async fn data_loss_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path().into(), PRODUCE_CYCLES);
     options.bin = lossy_broker(dir.path());
-    let failed = CrashTest::new(options).run(|_| {}).await.unwrap_err();
-    let found_out = [
+    let failure = CrashTest::new(options).run(|_| {}).await.unwrap_err();
+    let symptoms = [
         "is lost",
         // The broker notices the loss if it has stored a high watermark.
         "are lost because",
@@ -110,7 +110,7 @@ async fn data_loss_is_detected() {
         "OFFSET_OUT_OF_RANGE",
     ];
     assert!(
-        found_out.iter().any(|sign| failed.what.contains(sign)),
-        "{failed}"
+        symptoms.iter().any(|sign| failure.message.contains(sign)),
+        "{failure}"
     );
 }

@@ -55,7 +55,7 @@ impl Fleet {
             };
             worker.send(&command).await;
         }
-        self.acknowledged().await
+        self.await_acks().await
     }
 
     pub(super) async fn start(&mut self) -> Result<Clock, BenchError> {
@@ -72,9 +72,7 @@ impl Fleet {
             let command = Command::Start(worker.time_at(epoch));
             worker.send(&command).await;
         }
-        self.acknowledged()
-            .await
-            .map(|()| Clock::starting_at(epoch))
+        self.await_acks().await.map(|()| Clock::starting_at(epoch))
     }
 
     pub(super) async fn poll(&mut self, control: Control) -> Status {
@@ -144,7 +142,7 @@ impl Fleet {
         }
     }
 
-    async fn acknowledged(&mut self) -> Result<(), BenchError> {
+    async fn await_acks(&mut self) -> Result<(), BenchError> {
         for worker in &mut self.workers {
             worker.receive::<()>().await;
         }

@@ -46,7 +46,7 @@ pub(super) struct Ledger {
 /// The counters of some clients.
 #[derive(Default)]
 pub(super) struct Account {
-    pub(super) tally: ClientResults,
+    pub(super) results: ClientResults,
     pub(super) events: Events,
     pub(super) status: Status,
 }
@@ -163,11 +163,17 @@ impl Ledger {
     /// Records an error that ended a client, which also ends the run.
     pub(super) fn fail(&self, error: impl fmt::Display) {
         self.failure.get_or_init(|| error.to_string());
-        self.account(0).tally.error(error);
+        self.account(0).results.error(error);
     }
 
-    pub(super) fn unsent(&self, producer: usize, due: Duration, records: u64, now: Duration) {
-        let results = &mut self.account(producer).tally;
+    pub(super) fn record_unsent(
+        &self,
+        producer: usize,
+        due: Duration,
+        records: u64,
+        now: Duration,
+    ) {
+        let results = &mut self.account(producer).results;
         results.lost.unsent += records;
         results.acked.record_overdue(
             due - self.plan.window.from,
@@ -183,8 +189,8 @@ impl Ledger {
         };
         for index in 0..self.accounts.len() {
             let mut account = self.account(index);
-            account.status.acked = account.tally.acked.records;
-            account.status.delivered = account.tally.delivered.records;
+            account.status.acked = account.results.acked.records;
+            account.status.delivered = account.results.delivered.records;
             sum.add(&account.status);
             account.status.slowest = Duration::ZERO;
         }
@@ -201,7 +207,7 @@ impl Ledger {
         };
         for index in 0..self.accounts.len() {
             let account = self.account(index);
-            outcome.tally.merge(&account.tally);
+            outcome.tally.merge(&account.results);
             outcome.events.add(&account.events);
         }
         outcome
@@ -260,9 +266,7 @@ impl Pending {
         let (plan, from) = (&self.ledger.plan, self.ledger.plan.window.from);
         let is_in_window = (from..self.ledger.end()).contains(&now);
         let Account {
-            tally: results,
-            status,
-            ..
+            results, status, ..
         } = &mut *self.ledger.account(self.producer);
         for ScheduledGroup {
             send_delay,
@@ -290,7 +294,7 @@ impl Drop for Pending {
     fn drop(&mut self) {
         for run in &self.runs {
             if let Some(time) = run.due.checked_sub(self.ledger.plan.window.from) {
-                let results = &mut self.ledger.account(self.producer).tally;
+                let results = &mut self.ledger.account(self.producer).results;
                 results.lost.unanswered += run.records;
                 results.acked.record_overdue(
                     time,
@@ -352,7 +356,7 @@ impl Member {
     }
 
     /// Records the group's position in a partition, and returns the highest one before.
-    pub(super) fn reach(&self, partition: usize, position: u64) -> u64 {
+    pub(super) fn record_position(&self, partition: usize, position: u64) -> u64 {
         let highest = self.ledger.positions[self.group()].get(partition);
         highest.map_or(0, |highest| highest.fetch_max(position, Relaxed))
     }
@@ -366,11 +370,11 @@ impl Member {
     ) {
         let (plan, now) = (&self.ledger.plan, self.ledger.now());
         let Account {
-            tally: results,
+            results,
             events,
             status,
         } = &mut *self.account();
-        let previous_position = self.reach(partition, next);
+        let previous_position = self.record_position(partition, next);
         for (offset, value) in records {
             let is_own = value.get(STAMP_LEN..MARK_LEN) == Some(&plan.id.to_le_bytes()[..]);
             let due = stamp_of(value).filter(|_| is_own);

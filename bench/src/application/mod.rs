@@ -35,14 +35,14 @@ use self::node::{Control, Outcome};
 use self::phases::Phases;
 use crate::measure::ClientResults;
 use crate::options::{AcksOption, Kind, Load, StartFrom};
-use crate::progress::{Live, Progress};
-use crate::report::Measured;
+use crate::progress::{LiveCounters, Progress};
+use crate::report::Measurements;
 use crate::target::{BenchTopics, Target};
 use crate::usage::Usage;
 use crate::{BenchError, interrupt, produce};
 
 /// The interval at which the nodes are polled.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Timeout for the first assignment of all partitions.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -54,7 +54,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// A broker or worker is unreachable, or rejects the load.
-pub async fn run(kind: Kind, load: &Load) -> Result<Measured, BenchError> {
+pub async fn run(kind: Kind, load: &Load) -> Result<Measurements, BenchError> {
     let target = Target::open(load).await?;
     let measured = run_on(&target, kind, load).await?;
     Ok(crate::context::close(target, measured).await)
@@ -65,9 +65,9 @@ pub(crate) async fn run_on(
     target: &Target,
     kind: Kind,
     load: &Load,
-) -> Result<Measured, BenchError> {
+) -> Result<Measurements, BenchError> {
     let mut fleet = Fleet::connect(load).await?;
-    interrupt::measures(true);
+    interrupt::set_measuring(true);
     let topics = target.topics(load).await?;
     let mut failures = Vec::new();
     let measured = async {
@@ -104,10 +104,10 @@ pub(crate) async fn run_on(
             .err()
             .map(|error| error.to_string()),
     );
-    interrupt::measures(false);
+    interrupt::set_measuring(false);
     for failure in failures {
         match &mut measured {
-            Ok(measured) => measured.tally.error(failure),
+            Ok(measured) => measured.results.error(failure),
             Err(_) => eprintln!("millrace-bench: {failure}"),
         }
     }
@@ -131,7 +131,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    async fn measure(&self, fleet: &mut Fleet) -> Result<Measured, BenchError> {
+    async fn measure(&self, fleet: &mut Fleet) -> Result<Measurements, BenchError> {
         let Self {
             target, load, plan, ..
         } = *self;
@@ -145,7 +145,7 @@ impl Run<'_> {
         let (clock, mut window) = (fleet.start().await?, plan.window);
         let from = clock.at(window.from);
         let (metering, observation) = (meter.start(from), target.probe().start(from));
-        let live = Arc::new(Live::default());
+        let live = Arc::new(LiveCounters::default());
         let progress = Progress::start(
             clock,
             window,
@@ -155,10 +155,10 @@ impl Run<'_> {
         );
         let mut phases = Phases::new(plan, load);
         while !phases.is_finished() {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let status = fleet.poll(phases.control).await;
             live.set(status.acked, status.delivered, status.lag(plan.groups));
-            live.waited(status.slowest);
+            live.record_latency(status.slowest);
             if interrupt::is_signalled() {
                 phases.stop(clock.now(), "interrupted before the end of the run");
             } else if fleet.check().is_err() || status.failure.is_some() {
@@ -177,7 +177,7 @@ impl Run<'_> {
         };
         let mut outcome = fleet.finish().await;
         if fleet.check().is_ok() {
-            self.account(&mut outcome).await;
+            self.classify_unconsumed(&mut outcome).await;
         }
         let Outcome {
             tally: mut results,
@@ -205,8 +205,8 @@ impl Run<'_> {
             backlog: phases.backlog,
             workers: fleet.reports(),
         };
-        Ok(Measured {
-            tally: results,
+        Ok(Measurements {
+            results,
             wall,
             usage,
             stages,
@@ -236,17 +236,17 @@ impl Run<'_> {
                     "the groups were not assigned all partitions",
                 ));
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Classifies the acknowledged records that were not consumed. They are lost only if every
     /// group has read to the end of every partition.
-    async fn account(&self, outcome: &mut Outcome) {
+    async fn classify_unconsumed(&self, outcome: &mut Outcome) {
         let (plan, results) = (self.plan, &mut outcome.tally);
-        let short =
+        let unconsumed =
             (results.acked.records * plan.groups as u64).saturating_sub(results.delivered.records);
-        if short == 0 {
+        if unconsumed == 0 {
             return;
         }
         let ends = with_timeout(self.target.offsets(self.topics, StartFrom::Tail)).await;
@@ -256,11 +256,11 @@ impl Run<'_> {
                 read.iter().zip(&ends[topic]).all(|(read, end)| read >= end)
             })
         });
-        let is_promised =
+        let is_guaranteed =
             plan.acks != AcksOption::None && (plan.transaction.is_none() || outcome.is_complete);
-        match is_read && is_promised {
-            true => results.lost.missing = short,
-            false => results.lost.undelivered = short,
+        match is_read && is_guaranteed {
+            true => results.lost.missing = unconsumed,
+            false => results.lost.undelivered = unconsumed,
         }
     }
 

@@ -228,7 +228,7 @@ async fn poll(
 /// Positions also advance over transaction markers, which are not delivered.
 fn report_positions(member: &Member, consumer: &GroupConsumer) {
     for (partition, position) in consumer.positions() {
-        member.reach(partition.partition().0 as usize, position.0);
+        member.record_position(partition.partition().0 as usize, position.0);
     }
 }
 

@@ -179,7 +179,7 @@ impl Node {
         self.ledger.control(control);
         for clients in [&mut self.producers, &mut self.members] {
             while let Some(result) = clients.try_join_next() {
-                note(&self.ledger, result);
+                record_failure(&self.ledger, result);
             }
         }
         Status {
@@ -191,7 +191,7 @@ impl Node {
     pub(crate) async fn finish(mut self) -> Outcome {
         if let Some(pauses) = self.pauses.take() {
             let longest = pauses.end().await;
-            self.ledger.account(0).tally.generator_pause = longest;
+            self.ledger.account(0).results.generator_pause = longest;
         }
         let is_complete = self.producers.is_empty() && self.ledger.status().failure.is_none();
         if !self.producers.is_empty() {
@@ -202,7 +202,7 @@ impl Node {
         let leaving = async {
             for clients in [&mut self.producers, &mut self.members] {
                 while let Some(result) = clients.join_next().await {
-                    note(&self.ledger, result);
+                    record_failure(&self.ledger, result);
                 }
             }
         };
@@ -216,7 +216,7 @@ impl Node {
     }
 }
 
-fn note(ledger: &Ledger, result: Result<Result<(), BenchError>, tokio::task::JoinError>) {
+fn record_failure(ledger: &Ledger, result: Result<Result<(), BenchError>, tokio::task::JoinError>) {
     match result {
         Ok(Ok(())) => {}
         Ok(Err(error)) => ledger.fail(error),

@@ -16,7 +16,7 @@ const STOPPED_GRACE: Duration = Duration::from_secs(3);
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The lag that counts as caught up, as in the OpenMessaging Benchmark.
-const CAUGHT_UP: u64 = 1_000;
+const CAUGHT_UP_LAG: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -148,15 +148,15 @@ impl<'a> Phases<'a> {
         // Records in an open transaction are not consumable yet.
         let ahead = 1.0 + self.plan.transaction.unwrap_or_default().as_secs_f64();
         let allowed = ahead * status.all_delivered as f64 / now.as_secs_f64();
-        self.control.hold_producers = lag > CAUGHT_UP.max(allowed as u64);
+        self.control.hold_producers = lag > CAUGHT_UP_LAG.max(allowed as u64);
     }
 
     /// Returns the lag at which the backlog has drained. At high rates, the records in transit
-    /// alone exceed [`CAUGHT_UP`], so those of 100 ms are allowed.
+    /// alone exceed [`CAUGHT_UP_LAG`], so those of 100 ms are allowed.
     fn drained_lag(&self) -> u64 {
         let remaining = 1.0 - self.load.application.drain_ratio.unwrap_or(1.0);
         let rate = self.plan.rate.map_or(0, |rate| u64::from(rate.get()));
-        let in_transit = CAUGHT_UP.max(rate * self.plan.groups as u64 / 10);
+        let in_transit = CAUGHT_UP_LAG.max(rate * self.plan.groups as u64 / 10);
         in_transit
             .min(self.backlog_records / 2)
             .max((remaining * self.backlog_records as f64) as u64)
@@ -211,13 +211,13 @@ mod tests {
             all_acked: 100,
             ..Status::default()
         };
-        let over_at = (10..60).find(|second| {
+        let finished_at = (10..60).find(|second| {
             let now = Duration::from_secs(*second);
             phases.stop(now, "interrupted");
             phases.advance(now, &status);
             phases.is_finished()
         });
-        assert_eq!(over_at, Some(14));
+        assert_eq!(finished_at, Some(14));
     }
 
     #[test]

@@ -196,7 +196,7 @@ impl Plan {
     pub(super) fn parse(line: &str) -> (Self, Load) {
         let line = format!("e2e --application --warm-up 0s {line}");
         let load = crate::report::tests::load(&line.split_whitespace().collect::<Vec<_>>());
-        let offsets = vec![0; load.places()];
+        let offsets = vec![0; load.total_partitions()];
         let topic = TopicPlan {
             name: "orders".to_owned(),
             starts: offsets.clone(),

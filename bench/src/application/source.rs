@@ -159,7 +159,7 @@ impl Source {
         for ahead in (first..last).step_by(step as usize) {
             let due = self.scheduled(self.number + ahead * self.ledger.plan.producers as u64);
             self.ledger
-                .unsent(self.index, due.unwrap_or(now), step.min(last - ahead), now);
+                .record_unsent(self.index, due.unwrap_or(now), step.min(last - ahead), now);
         }
     }
 

@@ -4,7 +4,7 @@
 //!   compared with the summed medians of the unavoidable steps: a round trip and a durable append.
 //! - Any other load is judged by throughput, compared with the slowest path that all bytes take.
 
-use crate::limits::{AppendSize, BlockState, Item, Measure, Probe, Quantiles, Reached};
+use crate::limits::{AppendSize, BlockState, Item, LimitComparison, Measure, Probe, Quantiles};
 use crate::options::{AcksOption, Kind, Load, StartFrom};
 use crate::report::Report;
 
@@ -14,25 +14,25 @@ const OVERHEAD: u64 = 256;
 
 /// The write size that loads with large batches are compared with. Larger writes add latency and
 /// little throughput.
-const LARGEST: AppendSize = AppendSize::Kib256;
+const MAX_APPEND_SIZE: AppendSize = AppendSize::Kib256;
 
 /// The limits that a run is compared with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Binding {
+pub struct LimitSelection {
     /// The metric that is compared.
     pub measure: Measure,
     /// The relevant probes. A latency limit is their sum; a throughput limit is their minimum.
     pub probes: Vec<Probe>,
 }
 
-impl Binding {
+impl LimitSelection {
     /// Selects the limits that apply to this load.
     #[must_use]
     pub fn for_load(kind: Kind, load: &Load) -> Self {
         let batch = batch_bytes(load);
         let durable = !load.topic_settings().contains(&("write.caching", "true"));
-        let in_time = load.is_open_loop();
-        let one_by_one = load.in_flight() == 1 && batch <= AppendSize::Kib4.bytes() as u64;
+        let is_open_loop = load.is_open_loop();
+        let is_serial = load.in_flight() == 1 && batch <= AppendSize::Kib4.bytes() as u64;
         let expects_response = load.acks != AcksOption::None || kind == Kind::E2e;
         let [up, down, round_trip] = match load.kafka {
             Some(_) => [Probe::TcpStream, Probe::TcpStream, Probe::TcpRoundTrip],
@@ -48,10 +48,11 @@ impl Binding {
                 probes,
             };
         }
-        if expects_response && (in_time || one_by_one) {
+        if expects_response && (is_open_loop || is_serial) {
             let mut probes = vec![round_trip];
             if durable && load.acks != AcksOption::None {
-                let size = AppendSize::holding(batch).map_or(LARGEST, |size| size.min(LARGEST));
+                let size = AppendSize::smallest_for(batch)
+                    .map_or(MAX_APPEND_SIZE, |size| size.min(MAX_APPEND_SIZE));
                 probes.push(Probe::Append(size, BlockState::Zeroed));
             }
             return Self {
@@ -75,7 +76,7 @@ impl Binding {
         report: &Report,
         before: Vec<Item>,
         after: Vec<Item>,
-    ) -> Option<Reached> {
+    ) -> Option<LimitComparison> {
         let pairs = before.iter().zip(&after);
         let items: Vec<Item> = pairs.map(|(before, after)| mean(before, after)).collect();
         let find_item = |probe: &Probe| items.iter().find(|item| item.name == probe.name());
@@ -95,7 +96,7 @@ impl Binding {
                 (min.name.clone(), limit, report.megabytes_per_second)
             }
         };
-        (limit > 0.0).then(|| Reached {
+        (limit > 0.0).then(|| LimitComparison {
             binding,
             measure: self.measure,
             limit,
@@ -117,10 +118,10 @@ fn batch_bytes(load: &Load) -> u64 {
 /// Returns the size class of device writes in a closed loop. While one write is in progress, the
 /// partition's other in-flight batches accumulate for the next, so each write holds about half.
 fn mean_write(load: &Load, batch: u64) -> AppendSize {
-    let producers = load.producers.get().div_ceil(load.places()) as u64;
+    let producers = load.producers.get().div_ceil(load.total_partitions()) as u64;
     let in_flight = load.in_flight() as u64 * producers * batch;
     let mean = (in_flight / 2).max(batch);
-    AppendSize::holding(mean).map_or(LARGEST, |size| size.min(LARGEST))
+    AppendSize::smallest_for(mean).map_or(MAX_APPEND_SIZE, |size| size.min(MAX_APPEND_SIZE))
 }
 
 fn mean(before: &Item, after: &Item) -> Item {
@@ -155,14 +156,14 @@ mod tests {
 
     fn names(kind: Kind, line: &str) -> (Measure, String) {
         let load = load(&line.split_ascii_whitespace().collect::<Vec<_>>());
-        let binding = Binding::for_load(kind, &load);
-        let names: Vec<String> = binding.probes.iter().map(|probe| probe.name()).collect();
-        (binding.measure, names.join(" "))
+        let selection = LimitSelection::for_load(kind, &load);
+        let names: Vec<String> = selection.probes.iter().map(|probe| probe.name()).collect();
+        (selection.measure, names.join(" "))
     }
 
     #[test]
     fn small_serial_batches_are_latency_bound() {
-        for (kind, line, names_of) in [
+        for (kind, line, expected_names) in [
             (
                 Kind::Produce,
                 "produce",
@@ -190,14 +191,14 @@ mod tests {
             ),
             (Kind::E2e, "e2e --rate 10 --acks 0", "quic.round_trip.1KiB"),
         ] {
-            let expected = (Measure::Latency, names_of.to_owned());
+            let expected = (Measure::Latency, expected_names.to_owned());
             assert_eq!(names(kind, line), expected, "{line}");
         }
     }
 
     #[test]
     fn other_loads_are_throughput_bound() {
-        for (kind, line, names_of) in [
+        for (kind, line, expected_names) in [
             (
                 Kind::Produce,
                 "produce --batch 256 --in-flight 4",
@@ -227,7 +228,7 @@ mod tests {
                 "quic.stream.down disk.read.1MiB",
             ),
         ] {
-            let expected = (Measure::Throughput, names_of.to_owned());
+            let expected = (Measure::Throughput, expected_names.to_owned());
             assert_eq!(names(kind, line), expected, "{line}");
         }
     }
@@ -251,7 +252,7 @@ mod tests {
     fn throughput_is_compared_with_the_lowest_mean_limit() {
         let load = load(&["produce", "--batch", "256", "--in-flight", "4"]);
         let report = Report::new(Kind::Produce, &load, &measured());
-        let binding = Binding::for_load(Kind::Produce, &load);
+        let selection = LimitSelection::for_load(Kind::Produce, &load);
         let append = Probe::Append(AppendSize::Kib256, BlockState::Zeroed);
         let figures = |up, disk| {
             vec![
@@ -260,7 +261,7 @@ mod tests {
             ]
         };
         // The run reached 1 MB/s. The stream's mean is 5 and the disk's is 4.
-        let evaluation = binding.evaluate(&report, figures(3.0, 6.0), figures(7.0, 2.0));
+        let evaluation = selection.evaluate(&report, figures(3.0, 6.0), figures(7.0, 2.0));
         let evaluation = evaluation.unwrap();
         assert_eq!(evaluation.binding, "disk.append.256KiB");
         assert_eq!((evaluation.limit, evaluation.reached), (4.0, 1.0));
@@ -279,7 +280,7 @@ mod tests {
     fn latency_is_compared_with_the_sum_of_medians() {
         let load = load(&["produce"]);
         let report = Report::new(Kind::Produce, &load, &measured());
-        let binding = Binding::for_load(Kind::Produce, &load);
+        let selection = LimitSelection::for_load(Kind::Produce, &load);
         let append = Probe::Append(AppendSize::Kib4, BlockState::Zeroed);
         let figures = |round_trip, disk| {
             vec![
@@ -287,7 +288,7 @@ mod tests {
                 item(append, Some(50.0), Some(disk)),
             ]
         };
-        let evaluation = binding.evaluate(&report, figures(30.0, 80.0), figures(50.0, 100.0));
+        let evaluation = selection.evaluate(&report, figures(30.0, 80.0), figures(50.0, 100.0));
         let evaluation = evaluation.unwrap();
         assert_eq!(
             evaluation.binding,
@@ -302,10 +303,10 @@ mod tests {
     fn a_run_that_measured_nothing_has_no_ratio() {
         let load = load(&["produce"]);
         let mut empty_report = measured();
-        empty_report.tally = crate::measure::ClientResults::default();
+        empty_report.results = crate::measure::ClientResults::default();
         let report = Report::new(Kind::Produce, &load, &empty_report);
         let figures = vec![item(Probe::RoundTrip, None, Some(30.0))];
-        let binding = Binding::for_load(Kind::Produce, &load);
-        assert_eq!(binding.evaluate(&report, figures.clone(), figures), None);
+        let selection = LimitSelection::for_load(Kind::Produce, &load);
+        assert_eq!(selection.evaluate(&report, figures.clone(), figures), None);
     }
 }

@@ -8,17 +8,17 @@ mod binding;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use binding::Binding;
+pub use binding::LimitSelection;
 
 use crate::BenchError;
-use crate::limits::{Gauge, Item, Reached};
+use crate::limits::{Item, LimitComparison, ProbeRunner};
 use crate::options::{Kind, LimitsArgs, Load};
 use crate::report::Report;
 
 /// A limits measurement whose first half, before the run, is complete.
 pub struct PartialLimits {
-    binding: Binding,
-    gauge: Gauge,
+    selection: LimitSelection,
+    runner: ProbeRunner,
     probe_duration: Duration,
     before: Vec<Item>,
 }
@@ -33,15 +33,15 @@ impl PartialLimits {
         if !load.limits.limits {
             return Ok(None);
         }
-        let binding = Binding::for_load(kind, load);
+        let selection = LimitSelection::for_load(kind, load);
         let mut limits = Self {
-            gauge: Gauge::new(&directory(load, &binding)?),
+            runner: ProbeRunner::new(&directory(load, &selection)?),
             probe_duration: load.limits.limits_duration,
             before: Vec::new(),
-            binding,
+            selection,
         };
-        for probe in limits.binding.probes.clone() {
-            limits.gauge.prepare(probe).await?;
+        for probe in limits.selection.probes.clone() {
+            limits.runner.prepare(probe).await?;
         }
         limits.before = limits.measure().await?;
         Ok(Some(limits))
@@ -51,31 +51,31 @@ impl PartialLimits {
     ///
     /// # Errors
     /// A limit cannot be measured.
-    pub async fn end(mut self, report: &Report) -> Result<Option<Reached>, BenchError> {
+    pub async fn end(mut self, report: &Report) -> Result<Option<LimitComparison>, BenchError> {
         let after = self.measure().await?;
-        Ok(self.binding.evaluate(report, self.before, after))
+        Ok(self.selection.evaluate(report, self.before, after))
     }
 
     async fn measure(&mut self) -> Result<Vec<Item>, BenchError> {
-        if self.binding.probes.iter().any(|of| of.is_of_the_device()) {
-            self.gauge.sync_file_system().await?;
+        if self.selection.probes.iter().any(|of| of.measures_device()) {
+            self.runner.sync_file_system().await?;
         }
         let mut items = Vec::new();
-        for probe in self.binding.probes.clone() {
-            items.push(self.gauge.measure(probe, self.probe_duration).await?);
+        for probe in self.selection.probes.clone() {
+            items.push(self.runner.measure(probe, self.probe_duration).await?);
         }
         Ok(items)
     }
 }
 
 /// Returns a directory on the device that the broker writes to.
-fn directory(load: &Load, binding: &Binding) -> Result<PathBuf, BenchError> {
+fn directory(load: &Load, selection: &LimitSelection) -> Result<PathBuf, BenchError> {
     let LimitsArgs { limits_dir, .. } = &load.limits;
     if let Some(directory) = limits_dir.as_ref().or(load.data_dir.as_ref()) {
         return Ok(directory.clone());
     }
-    match load.own_directory() {
-        None if binding.probes.iter().any(|probe| probe.is_of_the_device()) => {
+    match load.embedded_directory() {
+        None if selection.probes.iter().any(|probe| probe.measures_device()) => {
             Err(BenchError::Options(
                 "--limits measures the device that the broker writes to: set --limits-dir to a \
                  local directory on that device"

@@ -14,7 +14,7 @@ use crate::measure::Step;
 use crate::options::Kind;
 use crate::report::{Point, Report, Summary, byte_rate};
 use crate::sweep::SweepPoint;
-use crate::usage::Stretch;
+use crate::usage::UsageInterval;
 pub(crate) use rows::{Row, figure_rows};
 use rows::{environment_rows, limit_rows, load_rows, ramp_rows};
 
@@ -320,7 +320,7 @@ fn latency(reports: &[Report]) -> Chart {
 /// Charts CPU usage over time, for comparison with latency: latency spikes are often caused by the
 /// host.
 fn cpu_usage(reports: &[Report]) -> Chart {
-    type Share = fn(&Stretch) -> Option<f64>;
+    type Share = fn(&UsageInterval) -> Option<f64>;
     let broker: (&str, Stroke, Share) = ("broker", Stroke::Solid, |interval| {
         interval.broker_cpu_seconds
     });
@@ -455,7 +455,7 @@ mod tests {
     #[test]
     fn a_run_without_latencies_has_no_chart_of_them() {
         let mut measured = measured();
-        measured.tally = crate::measure::ClientResults::default();
+        measured.results = crate::measure::ClientResults::default();
         let report = Report::new(Kind::Consume, &load(&["consume"]), &measured);
         let page = page(&[report]);
         assert!(!page.contains("Latency by percentile"));

@@ -149,7 +149,7 @@ fn megabytes(value: f64) -> String {
 fn produced_and_consumed(report: &Report) -> Option<(String, String)> {
     let megabytes = |throughput: Throughput| megabytes(throughput.megabytes_per_second);
     let throughputs = report.produced.zip(report.consumed);
-    throughputs.map(|(produced, out)| (megabytes(produced), megabytes(out)))
+    throughputs.map(|(produced, consumed)| (megabytes(produced), megabytes(consumed)))
 }
 
 /// Returns one row per ramp step.

@@ -22,7 +22,7 @@ use crate::BenchError;
 use crate::options::{Access, AcksOption, StartFrom};
 
 /// Timeout for requests that change the cluster.
-const CHANGE_MS: i32 = 30_000;
+const ADMIN_TIMEOUT_MS: i32 = 30_000;
 
 /// The ListOffsets timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
@@ -81,7 +81,7 @@ impl Cluster {
     }
 
     /// Connects to the first broker that responds.
-    pub(super) async fn any(&self) -> Result<Connection, KafkaError> {
+    pub(super) async fn connect_to_any(&self) -> Result<Connection, KafkaError> {
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failure = KafkaError::Closed;
         for index in (first..self.addresses.len()).chain(0..first) {
@@ -104,7 +104,7 @@ impl Cluster {
         replicas: Option<NonZeroU8>,
         configs: &[(&str, &str)],
     ) -> Result<TopicId, KafkaError> {
-        let mut connection = self.any().await?;
+        let mut connection = self.connect_to_any().await?;
         let api = ApiKey::CreateTopics;
         let by_default = connection.version(api)? >= DEFAULT_REPLICATION_SINCE;
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
@@ -124,7 +124,7 @@ impl Cluster {
         };
         let request = CreateTopicsRequest {
             topics: vec![topic],
-            timeout_ms: CHANGE_MS,
+            timeout_ms: ADMIN_TIMEOUT_MS,
             ..CreateTopicsRequest::default()
         };
         let mut response = connection.call(request).await?;
@@ -138,10 +138,10 @@ impl Cluster {
 
     /// Deletes a topic.
     pub(crate) async fn delete_topic(&self, name: &str) -> Result<(), KafkaError> {
-        let mut connection = self.any().await?;
+        let mut connection = self.connect_to_any().await?;
         let request = DeleteTopicsRequest {
             topic_names: vec![name.to_owned()],
-            timeout_ms: CHANGE_MS,
+            timeout_ms: ADMIN_TIMEOUT_MS,
             ..DeleteTopicsRequest::default()
         };
         let mut response = connection.call(request).await?;
@@ -253,7 +253,7 @@ impl Cluster {
     }
 
     /// Returns the offset after the last record visible to consumers.
-    pub(crate) async fn end(
+    pub(crate) async fn end_offset(
         &self,
         topic: &str,
         partition: PartitionId,
@@ -277,7 +277,7 @@ impl Cluster {
         acks: AcksOption,
     ) -> Result<(ProduceSender, ProduceAcks), KafkaError> {
         let connection = self.connect_to_leader(topic, partition).await?;
-        produce::halves(connection, topic, index(partition), acks)
+        produce::split(connection, topic, index(partition), acks)
     }
 
     /// Opens a consumer at `position` that fetches up to `max_bytes` per request.
@@ -306,7 +306,7 @@ impl Cluster {
         &self,
         topic: Option<&str>,
     ) -> Result<MetadataResponse, KafkaError> {
-        let mut connection = self.any().await?;
+        let mut connection = self.connect_to_any().await?;
         let topic = topic.map(|name| MetadataRequestTopic {
             name: Some(name.to_owned()),
             ..MetadataRequestTopic::default()

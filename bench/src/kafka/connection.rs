@@ -104,9 +104,9 @@ impl Connection {
             responses: Frames::default(),
             next_correlation: 0,
         };
-        let served = connection.call(ApiVersionsRequest::default()).await?;
-        check_error_code(api, served.error_code, None)?;
-        connection.versions = Versions::negotiate(&served, &MAX_VERSIONS);
+        let response = connection.call(ApiVersionsRequest::default()).await?;
+        check_error_code(api, response.error_code, None)?;
+        connection.versions = Versions::negotiate(&response, &MAX_VERSIONS);
         if let Some(login) = &security.login {
             login.authenticate(&mut connection).await?;
         }

@@ -18,15 +18,15 @@ pub(crate) enum CoordinatorKey {
 /// A connection that follows a coordinator when it moves.
 pub(crate) struct Coordinator {
     cluster: Cluster,
-    subject: CoordinatorKey,
+    key: CoordinatorKey,
     connection: Option<Connection>,
 }
 
 impl Coordinator {
-    pub(crate) fn new(cluster: &Cluster, subject: CoordinatorKey) -> Self {
+    pub(crate) fn new(cluster: &Cluster, key: CoordinatorKey) -> Self {
         Self {
             cluster: cluster.clone(),
-            subject,
+            key,
             connection: None,
         }
     }
@@ -66,8 +66,8 @@ impl Coordinator {
     }
 
     async fn find(&mut self) -> Result<Connection, KafkaError> {
-        let mut connection = self.cluster.any().await?;
-        let (key, key_type) = match &self.subject {
+        let mut connection = self.cluster.connect_to_any().await?;
+        let (key, key_type) = match &self.key {
             CoordinatorKey::Group(group) => (group.clone(), 0),
             CoordinatorKey::Transaction(id) => (id.clone(), 1),
             CoordinatorKey::ProducerId => return Ok(connection),

@@ -93,7 +93,7 @@ impl FetchStream {
             let frame = self.responses.next(reader, address).await?;
             self.in_flight = None;
             let response = decode(ApiKey::Fetch, self.version, correlation, frame)?;
-            self.take(response)?;
+            self.queue_batches(response)?;
         }
     }
 
@@ -124,7 +124,7 @@ impl FetchStream {
     }
 
     /// Queues the batches of a response.
-    fn take(&mut self, response: Response) -> Result<(), KafkaError> {
+    fn queue_batches(&mut self, response: Response) -> Result<(), KafkaError> {
         let Response::Fetch(mut response) = response else {
             unreachable!("the response was decoded for this API")
         };

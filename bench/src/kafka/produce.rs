@@ -12,7 +12,7 @@ use super::connection::{Connection, Frames, Reader, Writer, decode, encode, writ
 use crate::options::AcksOption;
 
 /// The Produce request's timeout for replication.
-const REPLICATION_MS: i32 = 30_000;
+const REPLICATION_TIMEOUT_MS: i32 = 30_000;
 
 /// The sending half.
 pub(crate) struct ProduceSender {
@@ -51,7 +51,7 @@ pub(crate) fn produce_request(
             AcksOption::Leader => 1,
             AcksOption::All => -1,
         },
-        timeout_ms: REPLICATION_MS,
+        timeout_ms: REPLICATION_TIMEOUT_MS,
         topic_data: vec![TopicProduceData {
             name: topic.to_owned(),
             partition_data,
@@ -62,18 +62,18 @@ pub(crate) fn produce_request(
 }
 
 /// Splits the connection into the two halves of a producer.
-pub(super) fn halves(
+pub(super) fn split(
     connection: Connection,
     topic: &str,
     partition: i32,
     acks: AcksOption,
 ) -> Result<(ProduceSender, ProduceAcks), KafkaError> {
     let version = connection.version(ApiKey::Produce)?;
-    let (keep, keep_receiver) = oneshot::channel();
+    let (writer_sender, writer_receiver) = oneshot::channel();
     // The load's in-flight limit bounds the channel's length.
     let (sent, in_flight) = flume::unbounded();
     let sender = ProduceSender {
-        stream: Some((connection.writer, keep)),
+        stream: Some((connection.writer, writer_sender)),
         address: connection.address.clone(),
         topic: topic.to_owned(),
         partition,
@@ -84,7 +84,7 @@ pub(super) fn halves(
     };
     let acks = ProduceAcks {
         stream: connection.reader,
-        _writer: keep_receiver,
+        _writer: writer_receiver,
         address: connection.address,
         version,
         responses: Frames::default(),
@@ -126,8 +126,8 @@ impl ProduceSender {
 /// half-close as a disconnect and drop pending responses.
 impl Drop for ProduceSender {
     fn drop(&mut self) {
-        if let Some((writer, keep)) = self.stream.take() {
-            let _ = keep.send(writer);
+        if let Some((writer, writer_sender)) = self.stream.take() {
+            let _ = writer_sender.send(writer);
         }
     }
 }

@@ -33,7 +33,7 @@ const RESERVED_LEN: u64 = 128 << 20;
 const RESERVED_REGIONS: u64 = super::AppendSize::ALL.len() as u64;
 
 /// Size of a sequential write or read. `SEQUENTIAL_DEPTH` of them are in flight.
-const SEQUENTIAL: usize = 1 << 20;
+const SEQUENTIAL_IO_SIZE: usize = 1 << 20;
 const SEQUENTIAL_DEPTH: usize = 4;
 
 /// A file with zeroed or reserved blocks.
@@ -46,29 +46,29 @@ pub(super) struct TestFile {
 impl TestFile {
     /// Creates the file in `directory`. It is removed on drop.
     pub(super) fn prepare(directory: &Path, block_state: BlockState) -> Result<Self, BenchError> {
-        let rejected = |action: &str, error: io::Error| {
+        let limits_error = |action: &str, error: io::Error| {
             BenchError::Limits(format!("{action} in {}: {error}", directory.display()))
         };
         let path = tempfile::Builder::new()
             .prefix("millrace-limits.")
             .tempfile_in(directory)
-            .map_err(|error| rejected("cannot create a file", error))?
+            .map_err(|error| limits_error("cannot create a file", error))?
             .into_temp_path();
-        let field = Self { path, block_state };
+        let file = Self { path, block_state };
         match block_state {
-            BlockState::Zeroed => field
+            BlockState::Zeroed => file
                 .fill()
-                .map_err(|error| rejected("cannot write with direct I/O (O_DIRECT)", error))?,
-            BlockState::Reserved => field
+                .map_err(|error| limits_error("cannot write with direct I/O (O_DIRECT)", error))?,
+            BlockState::Reserved => file
                 .reserve(RESERVED_LEN * RESERVED_REGIONS)
-                .map_err(|error| rejected("cannot reserve blocks", error))?,
+                .map_err(|error| limits_error("cannot reserve blocks", error))?,
         }
-        Ok(field)
+        Ok(file)
     }
 
     /// Runs one probe for `time`, or until the reserved blocks run out.
     pub(super) fn measure(&mut self, probe: Probe, time: Duration) -> Result<Item, BenchError> {
-        let done = match probe {
+        let result = match probe {
             Probe::Append(size, block_state) => {
                 assert_eq!(
                     block_state, self.block_state,
@@ -84,18 +84,18 @@ impl TestFile {
                     RESERVED_LEN
                 };
                 self.run(&Pattern {
-                    way: IoKind::Append,
+                    kind: IoKind::Append,
                     io_size: size.bytes(),
                     depth: 1,
                     from,
                     len,
-                    again: should_wrap,
+                    should_wrap,
                     pause: Duration::ZERO,
                     time,
                 })
             }
             Probe::RestedAppend => self.run(&Pattern {
-                way: IoKind::Append,
+                kind: IoKind::Append,
                 io_size: super::AppendSize::Kib4.bytes(),
                 depth: 1,
                 pause: PAUSE,
@@ -105,7 +105,7 @@ impl TestFile {
             Probe::Read => self.run(&sequential(IoKind::Read, time)),
             other => panic!("{} is not a disk probe", other.name()),
         };
-        let (latencies, bytes, elapsed) = done.map_err(|error| {
+        let (latencies, bytes, elapsed) = result.map_err(|error| {
             BenchError::Limits(format!(
                 "{} in {}: {error}",
                 probe.name(),
@@ -126,11 +126,11 @@ impl TestFile {
     /// Fills the file with zeros and syncs it.
     fn fill(&self) -> io::Result<()> {
         let file = self.open(IoKind::Write)?;
-        let zeros = AlignedBytes::zeroed(SEQUENTIAL);
+        let zeros = AlignedBytes::zeroed(SEQUENTIAL_IO_SIZE);
         let mut at = 0;
         while at < ZEROED_LEN {
             std::os::unix::fs::FileExt::write_all_at(&file, zeros.as_slice(), at)?;
-            at += SEQUENTIAL as u64;
+            at += SEQUENTIAL_IO_SIZE as u64;
         }
         file.sync_all()
     }
@@ -159,27 +159,31 @@ impl TestFile {
 
     /// Runs the pattern. Returns the latencies, the bytes transferred and the elapsed time.
     fn run(&self, pattern: &Pattern) -> io::Result<(Latencies, u64, Duration)> {
-        let file = self.open(pattern.way)?;
-        let mut flight = Flight::new(pattern);
+        let file = self.open(pattern.kind)?;
+        let mut in_flight = InFlight::new(pattern);
         let mut ring = IoUring::new(pattern.depth as u32)?;
         let mut latencies = Latencies::default();
         let started_at = Instant::now();
         let deadline = started_at + pattern.time;
         for slot in 0..pattern.depth {
-            flight.submit(&mut ring, &file, slot)?;
+            in_flight.submit(&mut ring, &file, slot)?;
         }
-        while flight.pending > 0 {
+        while in_flight.pending > 0 {
             ring.submit_and_wait(1)?;
             let now = Instant::now();
             loop {
                 let next = ring.completion().next();
-                let Some(done) = next else { break };
-                latencies.record(flight.complete_slot(done.user_data(), done.result(), now)?);
+                let Some(completion) = next else { break };
+                latencies.record(in_flight.complete_slot(
+                    completion.user_data(),
+                    completion.result(),
+                    now,
+                )?);
                 if now < deadline {
                     if !pattern.pause.is_zero() {
                         std::thread::sleep(pattern.pause);
                     }
-                    flight.submit(&mut ring, &file, done.user_data() as usize)?;
+                    in_flight.submit(&mut ring, &file, completion.user_data() as usize)?;
                 }
             }
         }
@@ -200,12 +204,12 @@ pub(super) fn sync_file_system(directory: &Path) -> io::Result<()> {
 
 fn sequential(kind: IoKind, time: Duration) -> Pattern {
     Pattern {
-        way: kind,
-        io_size: SEQUENTIAL,
+        kind,
+        io_size: SEQUENTIAL_IO_SIZE,
         depth: SEQUENTIAL_DEPTH,
         from: 0,
         len: ZEROED_LEN,
-        again: true,
+        should_wrap: true,
         pause: Duration::ZERO,
         time,
     }
@@ -221,27 +225,27 @@ enum IoKind {
 /// An I/O pattern.
 #[derive(Debug)]
 struct Pattern {
-    way: IoKind,
+    kind: IoKind,
     io_size: usize,
     depth: usize,
     from: u64,
     len: u64,
     /// Whether to wrap around at the end of the region.
-    again: bool,
+    should_wrap: bool,
     /// Pause between two operations.
     pause: Duration,
     time: Duration,
 }
 
 /// The operations in flight, with a buffer and a start time per slot.
-struct Flight<'a> {
+struct InFlight<'a> {
     pattern: &'a Pattern,
     slots: Vec<(AlignedBytes, Instant)>,
     next: u64,
     pending: usize,
 }
 
-impl<'a> Flight<'a> {
+impl<'a> InFlight<'a> {
     fn new(pattern: &'a Pattern) -> Self {
         let mut random = fastrand::Rng::with_seed(1);
         let slots = (0..pattern.depth).map(|_| {
@@ -262,7 +266,7 @@ impl<'a> Flight<'a> {
     fn submit(&mut self, ring: &mut IoUring, file: &File, slot: usize) -> io::Result<()> {
         let Pattern { io_size, len, .. } = *self.pattern;
         if self.next + io_size as u64 > len {
-            if !self.pattern.again {
+            if !self.pattern.should_wrap {
                 return Ok(());
             }
             self.next = 0;
@@ -271,7 +275,7 @@ impl<'a> Flight<'a> {
         self.next += io_size as u64;
         let (bytes, started) = &mut self.slots[slot];
         let (fd, io_size) = (types::Fd(file.as_raw_fd()), io_size as u32);
-        let entry = match self.pattern.way {
+        let entry = match self.pattern.kind {
             IoKind::Append | IoKind::Write => opcode::Write::new(fd, bytes.as_ptr(), io_size)
                 .offset(at)
                 .build(),
@@ -303,7 +307,7 @@ impl<'a> Flight<'a> {
     }
 }
 
-impl Drop for Flight<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         if self.pending > 0 {
             std::mem::forget(std::mem::take(&mut self.slots));

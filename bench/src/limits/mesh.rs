@@ -18,7 +18,7 @@ use crate::measure::Latencies;
 const INBOX_SLOTS: usize = 1024;
 
 /// How long an executor spins after a message in the awake variant. Longer than a round trip.
-const AWAKE: Duration = Duration::from_millis(1);
+const SPIN_DURATION: Duration = Duration::from_millis(1);
 
 /// A request, which consists of its reply channel.
 type ReplySender = flume::Sender<()>;
@@ -26,7 +26,7 @@ type ReplySender = flume::Sender<()>;
 /// Runs one mesh probe.
 pub(super) fn measure(probe: Probe, time: Duration) -> Result<Item, BenchError> {
     let spin = match probe {
-        Probe::MeshAwake => AWAKE,
+        Probe::MeshAwake => SPIN_DURATION,
         Probe::MeshAsleep => Duration::ZERO,
         other => panic!("{} is not a mesh probe", other.name()),
     };
@@ -70,7 +70,7 @@ pub fn mesh_round_trips(
         done
     };
     let spin = match idle_mode {
-        MeshIdleMode::Awake => AWAKE,
+        MeshIdleMode::Awake => SPIN_DURATION,
         MeshIdleMode::Asleep => Duration::ZERO,
     };
     match channel_kind {
@@ -88,23 +88,23 @@ fn round_trips(
     done: impl FnMut(u64, Duration) -> bool + Send + 'static,
 ) -> Result<Latencies, BenchError> {
     let (inbox, receiver) = flume::bounded::<ReplySender>(INBOX_SLOTS);
-    let rejected = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
-    let responding = executor("answers").spawn(move || async move {
+    let limits_error = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
+    let responder = executor("answers").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
         in_queue(queue, respond(receiver, spinner)).await;
     });
-    let responding = responding.map_err(|error| rejected(&error))?;
+    let responder = responder.map_err(|error| limits_error(&error))?;
     let caller = executor("asks").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
         in_queue(queue, measure_calls(inbox, spinner, done)).await
     });
     let latencies = caller
-        .map_err(|error| rejected(&error))?
+        .map_err(|error| limits_error(&error))?
         .join()
-        .map_err(|error| rejected(&error))?;
-    responding.join().map_err(|error| rejected(&error))?;
+        .map_err(|error| limits_error(&error))?;
+    responder.join().map_err(|error| limits_error(&error))?;
     Ok(latencies)
 }
 
@@ -136,9 +136,9 @@ pub(super) async fn in_queue<T: 'static>(
 }
 
 async fn respond(requests: flume::Receiver<ReplySender>, spinner: Spinner) {
-    while let Ok(query) = across(requests.recv_async()).await {
-        spinner.active();
-        let _ = query.try_send(());
+    while let Ok(reply) = across(requests.recv_async()).await {
+        spinner.record_activity();
+        let _ = reply.try_send(());
     }
 }
 
@@ -150,7 +150,7 @@ async fn measure_calls(
     let (mut latencies, started_at) = (Latencies::default(), Instant::now());
     let mut count = 0;
     while !done(count, started_at.elapsed()) {
-        spinner.active();
+        spinner.record_activity();
         let sent_at = Instant::now();
         let (reply, reply_receiver) = flume::bounded(1);
         if inbox.send_async(reply).await.is_err()
@@ -171,23 +171,23 @@ fn shared_round_trips(
 ) -> Result<(), BenchError> {
     let (to, receiver) = shared_channel::new_bounded(INBOX_SLOTS);
     let (responses, from) = shared_channel::new_bounded(INBOX_SLOTS);
-    let rejected = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
-    let responding = executor("answers").spawn(move || async move {
+    let limits_error = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
+    let responder = executor("answers").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
         in_queue(queue, respond_shared(receiver, responses, spinner)).await;
     });
-    let responding = responding.map_err(|error| rejected(&error))?;
+    let responder = responder.map_err(|error| limits_error(&error))?;
     let caller = executor("asks").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
         in_queue(queue, measure_shared_calls(to, from, spinner, done)).await;
     });
     caller
-        .map_err(|error| rejected(&error))?
+        .map_err(|error| limits_error(&error))?
         .join()
-        .map_err(|error| rejected(&error))?;
-    responding.join().map_err(|error| rejected(&error))
+        .map_err(|error| limits_error(&error))?;
+    responder.join().map_err(|error| limits_error(&error))
 }
 
 async fn respond_shared(
@@ -197,7 +197,7 @@ async fn respond_shared(
 ) {
     let (requests, responses) = (requests.connect().await, responses.connect().await);
     while on_glommio(requests.recv()).await.is_some() {
-        spinner.active();
+        spinner.record_activity();
         if responses.send(()).await.is_err() {
             break;
         }
@@ -213,7 +213,7 @@ async fn measure_shared_calls(
     let (to, from) = (to.connect().await, from.connect().await);
     let (started_at, mut count) = (Instant::now(), 0);
     while !done(count, started_at.elapsed()) {
-        spinner.active();
+        spinner.record_activity();
         if to.send(()).await.is_err() || on_glommio(from.recv()).await.is_none() {
             break; // The other executor has exited. Joining it returns the error.
         }

@@ -106,7 +106,7 @@ pub enum Measure {
 
 /// How close a run came to its limit. Part of a report.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Reached {
+pub struct LimitComparison {
     /// The bottleneck, as the names of its items.
     pub binding: String,
     /// The metric that is limited.
@@ -152,11 +152,11 @@ impl Limits {
     /// # Errors
     /// A direct I/O file, a ring or a socket cannot be created.
     pub async fn measure(directory: &Path, probe_duration: Duration) -> Result<Self, BenchError> {
-        let mut gauge = Gauge::new(directory);
+        let mut runner = ProbeRunner::new(directory);
         let mut items = Vec::new();
         let metering = Meter::new(BrokerProcess::Unknown)?.start(Instant::now());
         for probe in Probe::all() {
-            items.push(gauge.measure(probe, probe_duration).await?);
+            items.push(runner.measure(probe, probe_duration).await?);
         }
         let usage = metering.end().await?;
         Ok(Self {
@@ -171,13 +171,13 @@ impl Limits {
 }
 
 /// Runs probes and owns the files prepared for them.
-pub(crate) struct Gauge {
+pub(crate) struct ProbeRunner {
     directory: PathBuf,
     zeroed: Option<disk::TestFile>,
     reserved: Option<disk::TestFile>,
 }
 
-impl Gauge {
+impl ProbeRunner {
     pub(crate) fn new(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -194,11 +194,11 @@ impl Gauge {
     ) -> Result<Item, BenchError> {
         match probe {
             Probe::Append(_, block_state) => {
-                self.measure_disk(block_state, move |field| field.measure(probe, time))
+                self.measure_disk(block_state, move |file| file.measure(probe, time))
                     .await
             }
             Probe::RestedAppend | Probe::Write | Probe::Read => {
-                self.measure_disk(BlockState::Zeroed, move |field| field.measure(probe, time))
+                self.measure_disk(BlockState::Zeroed, move |file| file.measure(probe, time))
                     .await
             }
             Probe::StreamUp | Probe::StreamDown | Probe::RoundTrip | Probe::RestedRoundTrip => {
@@ -241,18 +241,18 @@ impl Gauge {
             BlockState::Zeroed => &mut self.zeroed,
             BlockState::Reserved => &mut self.reserved,
         };
-        let (field, directory) = (slot.take(), self.directory.clone());
-        let (field, done) = blocking(move || {
-            let mut field = match field {
-                Some(field) => field,
+        let (file, directory) = (slot.take(), self.directory.clone());
+        let (file, result) = blocking(move || {
+            let mut file = match file {
+                Some(file) => file,
                 None => disk::TestFile::prepare(&directory, block_state)?,
             };
-            let done = work(&mut field)?;
-            Ok((field, done))
+            let result = work(&mut file)?;
+            Ok((file, result))
         })
         .await?;
-        *slot = Some(field);
-        Ok(done)
+        *slot = Some(file);
+        Ok(result)
     }
 }
 
@@ -270,7 +270,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// Returns the result of a run that reached a quarter of the device's limit.
-    pub(crate) fn quarter_of_limit() -> Reached {
+    pub(crate) fn quarter_of_limit() -> LimitComparison {
         let append = Item {
             name: "disk.append.256KiB".to_owned(),
             count: 10,
@@ -283,7 +283,7 @@ pub(crate) mod tests {
             }),
             shard_cpu_seconds_per_gb: None,
         };
-        Reached {
+        LimitComparison {
             binding: append.name.clone(),
             measure: Measure::Throughput,
             limit: 4.0,
@@ -353,9 +353,9 @@ pub(crate) mod tests {
             let rate = item.megabytes_per_second.unwrap_or(1.0);
             assert!(rate > 0.0, "{item:?}");
             let is_stream = matches!(probe, Probe::StreamUp | Probe::StreamDown);
-            let elapsed = item.shard_cpu_seconds_per_gb;
+            let cpu_seconds = item.shard_cpu_seconds_per_gb;
             assert_eq!(
-                elapsed.is_some_and(|elapsed| elapsed > 0.0),
+                cpu_seconds.is_some_and(|cpu_seconds| cpu_seconds > 0.0),
                 is_stream,
                 "{item:?}"
             );

@@ -84,7 +84,7 @@ impl AppendSize {
 
     /// Returns the smallest size that holds `bytes`, if any.
     #[must_use]
-    pub fn holding(bytes: u64) -> Option<Self> {
+    pub fn smallest_for(bytes: u64) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|size| size.bytes() as u64 >= bytes)
@@ -129,7 +129,7 @@ impl Probe {
 
     /// Returns whether the probe measures the storage device.
     #[must_use]
-    pub fn is_of_the_device(self) -> bool {
+    pub fn measures_device(self) -> bool {
         matches!(
             self,
             Self::Append(..) | Self::RestedAppend | Self::Write | Self::Read
@@ -144,7 +144,7 @@ impl Probe {
                 return format!("disk.append.{}", size.name());
             }
             Self::Append(size, BlockState::Reserved) => {
-                return format!("disk.append.{}{RESERVED}", size.name());
+                return format!("disk.append.{}{RESERVED_SUFFIX}", size.name());
             }
             Self::RestedAppend => "disk.append.4KiB.rested",
             Self::Write => "disk.write.1MiB",
@@ -170,7 +170,7 @@ impl Probe {
 pub(super) const PAUSE: Duration = Duration::from_micros(200);
 
 /// Name suffix of probes that append to reserved blocks.
-pub(super) const RESERVED: &str = ".reserved";
+pub(super) const RESERVED_SUFFIX: &str = ".reserved";
 
 #[cfg(test)]
 mod tests {
@@ -187,10 +187,10 @@ mod tests {
 
     #[test]
     fn the_smallest_sufficient_size_class_is_chosen() {
-        assert_eq!(AppendSize::holding(1), Some(AppendSize::Kib4));
-        assert_eq!(AppendSize::holding(4096), Some(AppendSize::Kib4));
-        assert_eq!(AppendSize::holding(4097), Some(AppendSize::Kib16));
-        assert_eq!(AppendSize::holding(1 << 20), Some(AppendSize::Mib1));
-        assert_eq!(AppendSize::holding((1 << 20) + 1), None);
+        assert_eq!(AppendSize::smallest_for(1), Some(AppendSize::Kib4));
+        assert_eq!(AppendSize::smallest_for(4096), Some(AppendSize::Kib4));
+        assert_eq!(AppendSize::smallest_for(4097), Some(AppendSize::Kib16));
+        assert_eq!(AppendSize::smallest_for(1 << 20), Some(AppendSize::Mib1));
+        assert_eq!(AppendSize::smallest_for((1 << 20) + 1), None);
     }
 }

@@ -1,5 +1,5 @@
 //! Measures the minimum CPU work per log byte: a checksum and a copy. The working set exceeds the
-//! CPU caches and is processed in pieces the size of an append buffer.
+//! CPU caches and is processed in chunks the size of an append buffer.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -31,10 +31,10 @@ pub(super) fn measure(probe: Probe, time: Duration) -> Item {
     }
 }
 
-fn repeat(probe: Probe, time: Duration, mut piece: impl FnMut(usize)) -> Item {
+fn repeat(probe: Probe, time: Duration, mut process_chunk: impl FnMut(usize)) -> Item {
     let (started_at, mut count) = (Instant::now(), 0);
     while started_at.elapsed() < time {
-        piece(count * CHUNK_LEN % WORKING_SET_LEN);
+        process_chunk(count * CHUNK_LEN % WORKING_SET_LEN);
         count += 1;
     }
     let bytes = (count * CHUNK_LEN) as u64;

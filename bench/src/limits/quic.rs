@@ -16,7 +16,7 @@ use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, ServerIdentity, ShardEndpoint, SocketOptions,
     TransportLimits, bind_group,
 };
-use millrace_runtime::{Class, Kind, Running, Start, spawn};
+use millrace_runtime::{Class, Kind, RunningShard, StartOptions, spawn};
 use quinn::Connection;
 
 use super::probe::PAUSE;
@@ -31,10 +31,10 @@ const MESSAGE_LEN: usize = 1024;
 const CHUNK_LEN: usize = 256 << 10;
 
 /// Maximum bytes per stream read on the shard.
-const SHARD_READ: usize = 256 << 10;
+const SHARD_READ_BYTES: usize = 256 << 10;
 
 /// Maximum chunks per stream read on the client.
-const CLIENT_READ: usize = 64;
+const CLIENT_READ_CHUNKS: usize = 64;
 
 /// Warm-up as a fraction of the measured time, so that the windows can grow.
 const WARM_UP: f64 = 0.2;
@@ -57,7 +57,7 @@ enum Service {
 pub(super) async fn measure(probe: Probe, time: Duration) -> Result<Item, BenchError> {
     let shard = Shard::start()?;
     let client = tokio::spawn({
-        let options = shard.reached_by();
+        let options = shard.connect_options();
         async move {
             let connection = bare_connection(options).await?;
             let item = match probe {
@@ -72,16 +72,16 @@ pub(super) async fn measure(probe: Probe, time: Duration) -> Result<Item, BenchE
             item.map_err(|error| BenchError::Limits(format!("{}: {error}", probe.name())))
         }
     });
-    let item = client.await.map_err(|error| rejected(&error))?;
+    let item = client.await.map_err(|error| limits_error(&error))?;
     let cpu_per_gb = shard.cpu_per_gb.try_recv().ok();
-    super::blocking(move || shard.end()).await?;
+    super::blocking(move || shard.shut_down()).await?;
     Ok(Item {
         shard_cpu_seconds_per_gb: cpu_per_gb,
         ..item?
     })
 }
 
-fn rejected(error: &dyn std::fmt::Display) -> BenchError {
+fn limits_error(error: &dyn std::fmt::Display) -> BenchError {
     BenchError::Limits(format!("a bare QUIC connection: {error}"))
 }
 
@@ -122,7 +122,7 @@ async fn stream_down(connection: &Connection, time: Duration) -> Result<Item, St
     let (mut started_at, warm_up_end) = (None, Instant::now() + warm_up);
     let (mut bytes, mut count, mut last) = (0, 0, warm_up_end);
     loop {
-        let mut chunks = [const { Bytes::new() }; CLIENT_READ];
+        let mut chunks = [const { Bytes::new() }; CLIENT_READ_CHUNKS];
         let Some(read) = receive.read_chunks(&mut chunks).await? else {
             break;
         };
@@ -174,7 +174,7 @@ struct Shard {
     /// that stream.
     cpu_per_gb: flume::Receiver<f64>,
     stop: flume::Sender<()>,
-    running: Running<()>,
+    running: RunningShard<()>,
 }
 
 impl Shard {
@@ -183,20 +183,20 @@ impl Shard {
             .prefix("millrace-limits.")
             .tempdir()?;
         let identity =
-            ServerIdentity::in_data_dir(directory.path()).map_err(|error| rejected(&error))?;
+            ServerIdentity::in_data_dir(directory.path()).map_err(|error| limits_error(&error))?;
         let shard_count = ShardCount::MIN;
         let bind_address = std::net::SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, 0));
         let group = bind_group(bind_address, shard_count, &SocketOptions::default());
-        let group = group.map_err(|error| rejected(&error))?;
+        let group = group.map_err(|error| limits_error(&error))?;
         let socket = group.sockets.into_iter().next();
         let socket = socket.expect("a group has a socket for each shard");
         let config = Layers::default()
             .build()
-            .map_err(|error| rejected(&error))?;
+            .map_err(|error| limits_error(&error))?;
         let spin = config.config.shard_spin.0;
         let (stop, stopped) = flume::bounded(1);
         let (sender, cpu_per_gb) = flume::unbounded();
-        let start_options = Start {
+        let start_options = StartOptions {
             name: "limits".to_owned(),
             core: None,
             kind: Kind::Uring,
@@ -223,18 +223,18 @@ impl Shard {
             address: group.addr,
             cpu_per_gb,
             stop,
-            running: running.map_err(|error| rejected(&error))?,
+            running: running.map_err(|error| limits_error(&error))?,
         })
     }
 
-    fn reached_by(&self) -> ConnectOptions {
+    fn connect_options(&self) -> ConnectOptions {
         let certificate = self.directory.path().join("tls/cert.pem");
         ConnectOptions::new(self.address, Trust::File(certificate))
     }
 
-    fn end(self) -> Result<(), BenchError> {
+    fn shut_down(self) -> Result<(), BenchError> {
         let _ = self.stop.send(()); // Fails only if the shard has already stopped.
-        self.running.join().map_err(|error| rejected(&error))
+        self.running.join().map_err(|error| limits_error(&error))
     }
 }
 
@@ -269,7 +269,7 @@ async fn stream(
     match service[0] {
         code if code == Service::Discard as u8 => {
             let (before, mut bytes) = (thread_time(), 0);
-            while let Some(chunk) = receive.read_chunk(SHARD_READ, true).await? {
+            while let Some(chunk) = receive.read_chunk(SHARD_READ_BYTES, true).await? {
                 bytes += chunk.bytes.len();
             }
             sender.send(per_gb(thread_time() - before, bytes))?;
@@ -287,7 +287,7 @@ async fn stream(
             sender.send(per_gb(thread_time() - before, bytes))?;
         }
         _ => {
-            while let Some(chunk) = receive.read_chunk(SHARD_READ, true).await? {
+            while let Some(chunk) = receive.read_chunk(SHARD_READ_BYTES, true).await? {
                 send.write_chunk(chunk.bytes).await?;
             }
         }

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use super::probe::RESERVED;
-use super::{Item, Limits, Measure, Reached};
+use super::probe::RESERVED_SUFFIX;
+use super::{Item, LimitComparison, Limits, Measure};
 use crate::usage::is_in_memory;
 
 impl fmt::Display for Limits {
@@ -37,7 +37,7 @@ impl fmt::Display for Limits {
     }
 }
 
-impl fmt::Display for Reached {
+impl fmt::Display for LimitComparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { binding, ratio, .. } = self;
         let (limit, unit) = (self.limit, self.measure.unit());
@@ -67,11 +67,11 @@ pub(super) fn write_items(f: &mut fmt::Formatter<'_>, items: &[Item]) -> fmt::Re
     let reserved = |name: &str| {
         items
             .iter()
-            .find(|candidate| candidate.name == format!("{name}{RESERVED}"))
+            .find(|candidate| candidate.name == format!("{name}{RESERVED_SUFFIX}"))
     };
     let has_reserved = items
         .iter()
-        .any(|candidate| candidate.name.ends_with(RESERVED));
+        .any(|candidate| candidate.name.ends_with(RESERVED_SUFFIX));
     write!(f, "  {:<28}{HEADING}", "")?;
     if has_reserved {
         write!(f, "   into reserved blocks: {HEADING}")?;
@@ -79,7 +79,7 @@ pub(super) fn write_items(f: &mut fmt::Formatter<'_>, items: &[Item]) -> fmt::Re
     writeln!(f)?;
     for item in items
         .iter()
-        .filter(|candidate| !candidate.name.ends_with(RESERVED))
+        .filter(|candidate| !candidate.name.ends_with(RESERVED_SUFFIX))
     {
         write!(f, "  {:<28}{}", item.name, figures(item))?;
         if let Some(reserved) = reserved(&item.name) {

@@ -23,9 +23,10 @@ impl TransactionsOptions {
             return Err("transactions has no --repeat: use --pairs".to_owned());
         }
         let has_rate_or_count = load.is_open_loop() || load.count.is_some();
-        let reported = load.hgrm.is_some() || load.html.is_some() || load.limits.limits;
-        let is_one = load.producers.get() == 1 && load.topics.get() == 1 && load.batch.is_none();
-        match has_rate_or_count || reported || !is_one || load.kafka.is_some() || load.acks != AcksOption::All
+        let has_report_options = load.hgrm.is_some() || load.html.is_some() || load.limits.limits;
+        let is_single_producer =
+            load.producers.get() == 1 && load.topics.get() == 1 && load.batch.is_none();
+        match has_rate_or_count || has_report_options || !is_single_producer || load.kafka.is_some() || load.acks != AcksOption::All
         {
             true => Err(
                 "transactions measures one native producer at full speed: remove --kafka, --rate, --ramp, --count, --topics, \
@@ -115,7 +116,7 @@ impl Load {
     /// # Errors
     /// A message that names the invalid options and suggests a fix.
     pub fn check(&self, kind: Kind) -> Result<(), String> {
-        let rejected = self
+        let failed = self
             .size_checks()
             .into_iter()
             .chain(self.client_checks(kind))
@@ -125,8 +126,8 @@ impl Load {
                     .into_iter()
                     .filter(|_| self.application.is_used()),
             )
-            .find(|(rejected, _)| *rejected);
-        match rejected {
+            .find(|(failed, _)| *failed);
+        match failed {
             Some((_, reason)) => Err(reason.to_owned()),
             None => Ok(()),
         }
@@ -153,14 +154,14 @@ impl Load {
                  --batch-bytes",
             ),
             (
-                self.places() > MAX_TOTAL_PARTITIONS,
+                self.total_partitions() > MAX_TOTAL_PARTITIONS,
                 "--topics times --partitions is more than 2,000,000 partitions",
             ),
             (
                 self.producers
                     .get()
                     .div_ceil(self.application.workers.len().max(1))
-                    > MAX_CLIENTS,
+                    > MAX_PRODUCERS,
                 "there are more than 10,000 producers per process: lower --producers or add --workers",
             ),
             (
@@ -172,16 +173,16 @@ impl Load {
 
     fn client_checks(&self, kind: Kind) -> [OptionCheck; 15] {
         let consumes = kind != Kind::Produce;
-        let filled = self.filled(kind);
+        let is_prefilled = self.is_prefilled(kind);
         let kafka = self.kafka.is_some();
-        let unanswered = self.acks == AcksOption::None;
+        let has_no_acks = self.acks == AcksOption::None;
         [
             (
                 self.access.needs_kafka() && !kafka,
                 "--tls, --client-cert and --sasl-mechanism require --kafka",
             ),
             (
-                self.hlog.is_some() && (kind == Kind::Consume || unanswered && kind != Kind::E2e),
+                self.hlog.is_some() && (kind == Kind::Consume || has_no_acks && kind != Kind::E2e),
                 "this run measures no latency: --hlog would be empty",
             ),
             (
@@ -211,12 +212,12 @@ impl Load {
                 "--from is for consume and mixed: produce reads nothing, and e2e reads everything",
             ),
             (
-                self.fill.is_some() && !filled,
+                self.fill.is_some() && !is_prefilled,
                 "--fill is for consumers that read from the beginning: consume, or mixed --from \
                  beginning",
             ),
             (
-                self.cold && !filled,
+                self.cold && !is_prefilled,
                 "--cold is for consumers that read from the beginning: consume, or mixed --from \
                  beginning",
             ),
@@ -229,11 +230,11 @@ impl Load {
                 "e2e writes the time into each record: --size must be 8 bytes or more",
             ),
             (
-                unanswered && kind != Kind::E2e && self.hgrm.is_some(),
+                has_no_acks && kind != Kind::E2e && self.hgrm.is_some(),
                 "--acks 0 has no acknowledgement to measure: --hgrm would be empty",
             ),
             (
-                unanswered && kind != Kind::E2e && self.ramp.is_some(),
+                has_no_acks && kind != Kind::E2e && self.ramp.is_some(),
                 "--acks 0 has no acknowledgement to measure: --ramp cannot check its bound",
             ),
             (
@@ -310,7 +311,7 @@ impl Load {
             .saturating_mul(topics);
         [
             (
-                self.own_directory().is_some()
+                self.embedded_directory().is_some()
                     && !(options.topic.is_empty() && options.workers.is_empty()),
                 "--topic and --workers require a running broker: set --broker or --kafka",
             ),
@@ -328,8 +329,8 @@ impl Load {
                 "consume with application clients reads all of an existing --topic and has no producers; run e2e for both",
             ),
             (
-                self.from.is_some() && !self.filled(kind) && reads
-                    || self.filled(kind) && !reads
+                self.from.is_some() && !self.is_prefilled(kind) && reads
+                    || self.is_prefilled(kind) && !reads
                     || self.fill.is_some()
                     || self.cold,
                 "application clients do not support --from, --fill or --cold: use e2e --backlog",
@@ -380,7 +381,7 @@ impl Load {
 
     /// Returns whether the topics are filled before they are read.
     #[must_use]
-    pub fn filled(&self, kind: Kind) -> bool {
+    pub fn is_prefilled(&self, kind: Kind) -> bool {
         let consumes = matches!(kind, Kind::Consume | Kind::Mixed);
         consumes && self.start(kind) == StartFrom::Beginning
     }
@@ -394,7 +395,7 @@ const MAX_CONSUMERS: usize = 100_000;
 
 /// Maximum producers that one process can reasonably drive, since each has its own streams and
 /// tasks.
-const MAX_CLIENTS: usize = 10_000;
+const MAX_PRODUCERS: usize = 10_000;
 
 #[cfg(test)]
 mod tests {
@@ -518,8 +519,8 @@ mod tests {
             ("produce --topic-config nonsense", "--topic-config"),
             ("produce --embedded --broker 127.0.0.1:1", "--broker"),
         ] {
-            let rejected = checked(line).expect_err(line);
-            assert!(rejected.contains(expected), "{line}: {rejected}");
+            let error = checked(line).expect_err(line);
+            assert!(error.contains(expected), "{line}: {error}");
         }
     }
 }

@@ -18,7 +18,7 @@ use self::summary::{as_micros, points};
 use crate::application::Activity;
 use crate::broker_settings::BrokerSettings;
 use crate::hlog::Intervals;
-use crate::limits::Reached;
+use crate::limits::LimitComparison;
 use crate::measure::{ClientResults, Latencies, Lost, Track};
 use crate::options::{Kind, Load, StartFrom};
 use crate::search::Ramp;
@@ -28,9 +28,9 @@ use crate::usage::{Environment, Usage, file_system};
 
 /// The combined measurements of all clients, with the resource usage.
 #[derive(Debug)]
-pub struct Measured {
+pub struct Measurements {
     /// The merged client counters.
-    pub tally: ClientResults,
+    pub results: ClientResults,
     /// Wall time of the measurement.
     pub wall: Duration,
     /// CPU and memory usage during the measurement.
@@ -107,7 +107,7 @@ pub struct Report {
     pub intervals: Option<Intervals>,
     /// The machine's limits and how close the run came, with `--limits`.
     #[serde(default)]
-    pub limits: Option<Reached>,
+    pub limits: Option<LimitComparison>,
     /// Acknowledgements per second, bucketed by scheduled time.
     pub ack_series: Vec<Point>,
     /// Deliveries per second, bucketed by scheduled time, or by read time in `consume`.
@@ -154,23 +154,23 @@ impl Throughput {
         (track.records > 0).then(|| Self {
             records: track.records,
             bytes: track.bytes,
-            records_per_second: per(track.records as f64, seconds),
-            megabytes_per_second: per(track.bytes as f64 / 1e6, seconds),
+            records_per_second: per_second(track.records as f64, seconds),
+            megabytes_per_second: per_second(track.bytes as f64 / 1e6, seconds),
         })
     }
 }
 
 /// Returns a rate per second, or 0 if no time has passed.
-fn per(amount: f64, seconds: f64) -> f64 {
+fn per_second(amount: f64, seconds: f64) -> f64 {
     if seconds > 0.0 { amount / seconds } else { 0.0 }
 }
 
 impl Report {
     /// Builds the report from a run's measurements.
     #[must_use]
-    pub fn new(mode: Kind, load: &Load, measured: &Measured) -> Self {
-        let Measured {
-            tally: results,
+    pub fn new(mode: Kind, load: &Load, measured: &Measurements) -> Self {
+        let Measurements {
+            results,
             wall,
             usage,
             stages,
@@ -195,8 +195,8 @@ impl Report {
             .as_ref()
             .map_or(window, |activity| activity.window_seconds);
         let achieved = match mode {
-            Kind::Consume => per(track.records as f64, seconds),
-            _ => per(results.acked.arrived as f64, window),
+            Kind::Consume => per_second(track.records as f64, seconds),
+            _ => per_second(results.acked.arrived as f64, window),
         };
         let achieved = target_rate.map(|_: u32| achieved);
         let gigabytes = track.bytes as f64 / 1e9;
@@ -219,8 +219,8 @@ impl Report {
             seconds,
             records: track.records,
             bytes: track.bytes,
-            records_per_second: per(track.records as f64, seconds),
-            megabytes_per_second: per(track.bytes as f64 / 1e6, seconds),
+            records_per_second: per_second(track.records as f64, seconds),
+            megabytes_per_second: per_second(track.bytes as f64 / 1e6, seconds),
             ack_latency: summary(&results.acked.latencies),
             end_to_end_latency: summary(&results.delivered.latencies),
             send_delay: summary(&results.send_delay),
@@ -247,7 +247,7 @@ impl Report {
             load: described,
             place: Environment::current(),
             file_system: load
-                .own_directory()
+                .embedded_directory()
                 .and_then(|directory| file_system(&directory)),
             made_at: SystemTime::now()
                 .duration_since(UNIX_EPOCH)

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::options::{Mode, Options};
-use crate::usage::{BrokerUsage, Stretch};
+use crate::usage::{BrokerUsage, UsageInterval};
 
 /// Parses a load from command-line arguments.
 pub(crate) fn load(arguments: &[&str]) -> Load {
@@ -19,7 +19,7 @@ pub(crate) fn load(arguments: &[&str]) -> Load {
 
 /// Returns synthetic measurements for 3.5 seconds: one batch of ten 100-byte records per
 /// millisecond, each a microsecond slower than the previous one.
-pub(crate) fn measured() -> Measured {
+pub(crate) fn measured() -> Measurements {
     let mut results = ClientResults::default();
     for batch in 0..3_500 {
         let due = Duration::from_millis(batch);
@@ -38,7 +38,7 @@ pub(crate) fn measured() -> Measured {
         other_cpu_seconds: 0.25,
         stolen_cpu_seconds: 0.0,
         series: (0..4)
-            .map(|second| Stretch {
+            .map(|second| UsageInterval {
                 at: f64::from(second),
                 seconds: if second == 3 { 0.5 } else { 1.0 },
                 broker_cpu_seconds: Some(0.2),
@@ -48,8 +48,8 @@ pub(crate) fn measured() -> Measured {
             })
             .collect(),
     };
-    Measured {
-        tally: results,
+    Measurements {
+        results,
         wall: Duration::from_millis(3_500),
         usage,
         start: UNIX_EPOCH,
@@ -121,7 +121,7 @@ fn a_report_round_trips_through_json() {
 #[test]
 fn the_verdict_and_its_message_use_the_same_rate() {
     let mut measured = measured();
-    measured.tally.acked.arrived = 50_000;
+    measured.results.acked.arrived = 50_000;
     let report = Report::new(
         Kind::Produce,
         &load(&["produce", "--rate", "12500"]),
@@ -137,14 +137,14 @@ fn the_verdict_and_its_message_use_the_same_rate() {
 #[test]
 fn a_paused_generator_is_distinguished_from_a_slow_broker() {
     let (mut measured, second) = (measured(), Duration::from_secs(1));
-    let caveat = |measured: &Measured| {
+    let caveat = |measured: &Measurements| {
         Report::new(Kind::Produce, &load(&["produce"]), measured).delay_caveat()
     };
-    measured.tally.acked.record_overdue(second, second, 1_000);
+    measured.results.acked.record_overdue(second, second, 1_000);
     assert_eq!(caveat(&measured), None);
-    measured.tally.send_delay.record(second);
+    measured.results.send_delay.record(second);
     assert!(caveat(&measured).unwrap().contains("SENT LATE"));
-    measured.tally.generator_pause = second;
+    measured.results.generator_pause = second;
     assert!(caveat(&measured).unwrap().contains("PAUSED for up to 1 s"));
 }
 

@@ -22,9 +22,10 @@ impl Report {
     /// Returns the rate of all acknowledgements if the broker was overloaded, and spent a notable
     /// part of the measurement on the warm-up's records.
     pub(crate) fn overload_rate(&self) -> Option<f64> {
-        let short = self.records_per_second / MIN_RATE_FRACTION
+        let overload_range = self.records_per_second / MIN_RATE_FRACTION
             ..f64::from(self.target_rate?) * MIN_RATE_FRACTION;
-        self.achieved_rate.filter(|rate| short.contains(rate))
+        self.achieved_rate
+            .filter(|rate| overload_range.contains(rate))
     }
 
     /// Returns a warning if at least half of the tail latency arose before records were sent.

@@ -42,7 +42,7 @@ use renewal::Renewal;
 pub use running::RunningBroker;
 use sockets::Sockets;
 use stores::SharedStores;
-use threads::{Threads, end_process_on_panic_of_a_shard};
+use threads::{Threads, abort_on_shard_panic};
 
 /// Starts brokers.
 #[derive(Debug)]
@@ -61,10 +61,10 @@ impl Broker {
     /// Starts a broker for `millrace dev`, whose clock any HTTP client can advance.
     pub(crate) fn start_in_dev(
         config: Config,
-        switchboard: &Arc<ShardRegistry>,
+        registry: &Arc<ShardRegistry>,
     ) -> Result<RunningBroker, StartError> {
-        let broker = Self::start_with(config, Some(Arc::clone(switchboard)))?;
-        switchboard.connect(&broker.inboxes);
+        let broker = Self::start_with(config, Some(Arc::clone(registry)))?;
+        registry.register(&broker.inboxes);
         Ok(broker)
     }
 
@@ -72,7 +72,7 @@ impl Broker {
         config: Config,
         dev: Option<Arc<ShardRegistry>>,
     ) -> Result<RunningBroker, StartError> {
-        end_process_on_panic_of_a_shard();
+        abort_on_shard_panic();
         let broker = BrokerId(config.node_id);
         let data_dir = config.open_data_dir()?;
         let cores = cores::allowed().map_err(StartError::Cores)?;
@@ -82,7 +82,7 @@ impl Broker {
         let endpoints = registration::endpoints(&config, &addresses)?;
         let certificates = CertificateLoader::load(&config)?;
         let (stores, store_threads) = SharedStores::open(&config, shards)?;
-        let trail = Arc::new(AuditFile::new(broker));
+        let audit_writer = Arc::new(AuditFile::new(broker));
         let all_inputs = SharedShardInputs {
             shards,
             broker,
@@ -97,7 +97,7 @@ impl Broker {
             cluster_id: data_dir.cluster_id().into(),
             stores,
             config: Arc::new(config),
-            audit_file: Arc::clone(&trail),
+            audit_file: Arc::clone(&audit_writer),
             dev,
             task_watches: (0..shards.get()).map(|_| Arc::default()).collect(),
         };
@@ -105,8 +105,11 @@ impl Broker {
         let watchdog = all_inputs.watchdog()?;
         let config = Arc::clone(&all_inputs.config);
         let audit_file = config.audit_file.0.as_deref();
-        trail.follow(audit_file).map_err(StartError::Audit)?;
-        let (all_inputs, inboxes, ready) = all_inputs.all(sockets.shard_listeners(shards));
+        audit_writer
+            .switch_to(audit_file)
+            .map_err(StartError::Audit)?;
+        let (all_inputs, inboxes, ready) =
+            all_inputs.into_shard_inputs(sockets.shard_listeners(shards));
         let mut threads = Threads::default();
         let io = checks::runtime(&config);
         if let Err(error) = threads.start(all_inputs, io, pinned.then_some(cores.as_slice())) {
@@ -129,7 +132,7 @@ impl Broker {
         let start_services = || {
             let memory =
                 ReaderMemory::start(&config, &inboxes).map_err(StartError::ReaderMemory)?;
-            let renewal = Renewal::start(certificates, inboxes.clone(), Arc::clone(&trail));
+            let renewal = Renewal::start(certificates, inboxes.clone(), Arc::clone(&audit_writer));
             Ok((memory, renewal.map_err(StartError::CertificateWatch)?))
         };
         let (reader_memory, renewal) = match start_services() {
@@ -149,7 +152,7 @@ impl Broker {
             data_dir,
             inboxes,
             threads,
-            audit_file: trail,
+            audit_file: audit_writer,
             _watchdog: watchdog,
             _store_threads: store_threads,
             _reader_memory: reader_memory,

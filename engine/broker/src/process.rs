@@ -71,7 +71,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             iterations,
             salt,
         } => return salt_password(*mechanism, *iterations, salt),
-        Task::Dev(options) => return serve_test(&invocation, options),
+        Task::Dev(options) => return run_dev(&invocation, options),
         _ => {}
     }
     let effective = match invocation.configure(environment()) {
@@ -104,11 +104,11 @@ struct DevError<'a> {
     error: &'a str,
 }
 
-fn serve_test(invocation: &Invocation, options: &DevOptions) -> ExitCode {
+fn run_dev(invocation: &Invocation, options: &DevOptions) -> ExitCode {
     let (error, code) = match dev::run(invocation, options) {
         Ok(()) => return ExitCode::SUCCESS,
         Err(dev::Failure::Misconfigured(error)) => (error, MISCONFIGURED),
-        Err(dev::Failure::Unfit(error)) => (error, HOST_UNSUITABLE),
+        Err(dev::Failure::HostUnsuitable(error)) => (error, HOST_UNSUITABLE),
     };
     dev::print_json(&DevError { error: &error });
     report_error(&error, code)
@@ -169,7 +169,7 @@ fn check(mut effective: Effective) -> ExitCode {
         .iter()
         .map(|finding| format!("{finding}\n"))
         .collect();
-    let is_suitable = is_fit(&findings);
+    let is_suitable = is_host_suitable(&findings);
     text.push_str(if is_suitable {
         "this machine can serve\n"
     } else {
@@ -203,7 +203,7 @@ fn tune_files(config: &Config, root: &Path) -> ExitCode {
     }
 }
 
-fn is_fit(findings: &[Finding]) -> bool {
+fn is_host_suitable(findings: &[Finding]) -> bool {
     findings
         .iter()
         .all(|finding| finding.severity < Severity::Error)
@@ -263,7 +263,7 @@ fn prepare(
     for finding in &findings {
         write_error(&format!("{finding}\n"));
     }
-    if !is_fit(&findings) {
+    if !is_host_suitable(&findings) {
         return Err(report_error(
             "this machine cannot serve; see above",
             HOST_UNSUITABLE,

@@ -51,20 +51,20 @@ impl Watchdog {
     /// Starts watching the shards, given in ID order, and passes events to `notify`.
     pub(crate) fn start(
         task_watches: Vec<Arc<TaskWatch>>,
-        bound: Duration,
+        stall_limit: Duration,
         mut notify: impl FnMut(StallEvent) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (stop, stopped) = flume::bounded::<()>(0);
-        let pause = (bound / POLLS_PER_LIMIT).max(MIN_POLL_INTERVAL);
+        let poll_interval = (stall_limit / POLLS_PER_LIMIT).max(MIN_POLL_INTERVAL);
         for task_watch in &task_watches {
             task_watch.pauses().has_watchdog = true;
         }
         let watch = move || {
-            let mut monitor = PauseMonitor::new(&task_watches, pause);
-            let mut due = Instant::now() + pause;
+            let mut monitor = PauseMonitor::new(&task_watches, poll_interval);
+            let mut due = Instant::now() + poll_interval;
             let mut states: Vec<Option<ShardState>> = vec![None; task_watches.len()];
             // Nothing is ever sent: the channel disconnects when the watchdog is dropped.
-            while stopped.recv_timeout(pause) == Err(flume::RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(poll_interval) == Err(flume::RecvTimeoutError::Timeout) {
                 let now = Instant::now();
                 monitor.poll(due..now);
                 if now - due >= MIN_PAUSE {
@@ -75,12 +75,13 @@ impl Watchdog {
                         .for_each(|it| it.since += now - due);
                 }
                 for ((shard, task_watch), states) in (0..).zip(&task_watches).zip(&mut states) {
-                    if let Some(event) = poll_shard(ShardId(shard), task_watch, states, now, bound)
+                    if let Some(event) =
+                        poll_shard(ShardId(shard), task_watch, states, now, stall_limit)
                     {
                         notify(event);
                     }
                 }
-                due = Instant::now() + pause;
+                due = Instant::now() + poll_interval;
             }
         };
         let thread = std::thread::Builder::new().name("watchdog".to_owned());
@@ -97,13 +98,13 @@ fn poll_shard(
     task_watch: &TaskWatch,
     state: &mut Option<ShardState>,
     now: Instant,
-    bound: Duration,
+    stall_limit: Duration,
 ) -> Option<StallEvent> {
     let (turn, activity) = (task_watch.turn(), task_watch.current_activity());
-    let runs = turn % 2 == 1 && task_watch.turn() == turn;
+    let is_running = turn % 2 == 1 && task_watch.turn() == turn;
     if let Some(unchanged) = state.as_mut().filter(|state| state.turn == turn) {
         let duration = now.saturating_duration_since(unchanged.since);
-        if !runs || unchanged.stalled.is_some() || duration < bound {
+        if !is_running || unchanged.stalled.is_some() || duration < stall_limit {
             return None;
         }
         unchanged.stalled = Some(activity);
@@ -149,9 +150,9 @@ mod tests {
     use super::*;
     use millrace_model::{LogId, PartitionId, TopicId};
     use millrace_net::task_watch::{self, Work, named};
-    use millrace_runtime::{Class, Kind, Start, spawn};
+    use millrace_runtime::{Class, Kind, StartOptions, spawn};
 
-    const BOUND: Duration = Duration::from_millis(40);
+    const STALL_LIMIT: Duration = Duration::from_millis(40);
     const LOG: LogId = LogId {
         topic: TopicId([5; 16]),
         partition: PartitionId(3),
@@ -171,11 +172,11 @@ mod tests {
         let (sender, events) = flume::unbounded();
         let (noticed, notice) = flume::bounded::<()>(1);
         let sender = move |event| sender.send(event).unwrap();
-        let _watchdog = Watchdog::start(task_watches.clone(), BOUND, sender).unwrap();
+        let _watchdog = Watchdog::start(task_watches.clone(), STALL_LIMIT, sender).unwrap();
         let mut task_watches = task_watches.into_iter();
         let (idle, stalling) = (task_watches.next().unwrap(), task_watches.next().unwrap());
         let (wake, woken) = flume::bounded::<()>(0);
-        let options = Start {
+        let options = StartOptions {
             name: "shard".to_owned(),
             core: None,
             kind: Kind::Uring,
@@ -199,7 +200,7 @@ mod tests {
             panic!("expected a stall event first");
         };
         assert_eq!((shard, activity), (ShardId(1), Work::RemoveLog.on(LOG)));
-        assert!(duration >= BOUND);
+        assert!(duration >= STALL_LIMIT);
         noticed.send(()).unwrap();
         let StallEvent::Resumed(shard, activity, _) = events.recv_timeout(TIMEOUT).unwrap() else {
             panic!("a stall is reported once");

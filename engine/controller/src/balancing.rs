@@ -49,7 +49,7 @@ pub(super) struct Round {
 impl Core {
     /// Advances the round, or starts the next one.
     pub(super) fn balance_replicas(&mut self, now: Timestamp) {
-        self.next_balance_at(add_ms(now, STEP_MS));
+        self.schedule_balancing(add_ms(now, STEP_MS));
         if self.has_pending_reassignment() {
             return;
         }
@@ -72,7 +72,7 @@ impl Core {
     }
 
     /// Handles the measurement of this broker's load.
-    pub(super) fn load_measured(
+    pub(super) fn handle_local_load(
         &mut self,
         request: LoadRequest,
         report: Result<LoadReport, Rejection>,
@@ -101,7 +101,7 @@ impl Core {
             .find_map(|(broker, call)| (*call == Some(id)).then_some(*broker))
     }
 
-    pub(super) fn load_received(
+    pub(super) fn handle_load_response(
         &mut self,
         broker: BrokerId,
         result: Result<PeerResponse, Rejection>,
@@ -186,7 +186,7 @@ impl Core {
             .filter(|it| settings.replicas || it.reason.is_required());
         let queue: VecDeque<_> = enabled.cloned().collect();
         let is_idle = queue.is_empty() && self.cluster().active_reassignments() == 0;
-        self.next_balance_at(if is_idle { next_round } else { now });
+        self.schedule_balancing(if is_idle { next_round } else { now });
         let until = next_round.min(add_ms(sampled_at, MAX_REPORT_AGE_MS));
         self.balancing.phase = Phase::Moving { queue, until };
         self.balancing.balancer = balancer;
@@ -216,7 +216,7 @@ impl Core {
             cluster,
             responses,
             settings: self.identity().rebalance,
-            internal_replicas: self.identity().own_replicas,
+            internal_replicas: self.identity().internal_replicas,
         });
         Phase::Collecting { sample, pending }
     }
@@ -242,7 +242,7 @@ impl Core {
                 continue;
             }
             // A redirected copy replaces one in progress.
-            if next.copies()
+            if next.adds_replica()
                 && self
                     .cluster()
                     .partition(next.log)
@@ -270,9 +270,9 @@ impl Core {
         }
     }
 
-    fn next_balance_at(&mut self, at: Timestamp) {
-        if let Some(leading) = self.leading.as_mut() {
-            leading.move_at = at;
+    fn schedule_balancing(&mut self, at: Timestamp) {
+        if let Some(leader_state) = self.leader_state.as_mut() {
+            leader_state.replica_balance_at = at;
         }
     }
 }

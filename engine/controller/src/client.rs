@@ -50,7 +50,7 @@ pub(super) enum Submission {
     /// New settings.
     Configure(ControllerSettings),
     /// A disk probe has started or finished.
-    Probed(DiskProbe),
+    DiskProbe(DiskProbe),
     /// This broker is about to shut down.
     PrepareShutdown(flume::Sender<()>),
 }
@@ -72,13 +72,13 @@ pub(super) struct Inbox {
 
 impl ControllerClient {
     pub(super) fn new(full_files: FullFiles) -> (Self, Inbox) {
-        let (changed, conditions) = flume::bounded(1);
-        let (submissions, request) = flume::bounded(MAX_WAITING_SUBMISSIONS);
-        let (messages, arrived) = flume::bounded(MAX_WAITING_MESSAGES);
+        let (condition_sender, conditions) = flume::bounded(1);
+        let (submissions, submission_receiver) = flume::bounded(MAX_WAITING_SUBMISSIONS);
+        let (messages, message_receiver) = flume::bounded(MAX_WAITING_MESSAGES);
         let inbox = Inbox {
-            submissions: request,
-            messages: arrived,
-            conditions: changed,
+            submissions: submission_receiver,
+            messages: message_receiver,
+            conditions: condition_sender,
         };
         let client = Self {
             submissions,
@@ -196,9 +196,9 @@ impl ControllerClient {
     }
 
     /// Reports the progress of a probe write.
-    pub async fn probed(&self, probe: DiskProbe) {
+    pub async fn report_disk_probe(&self, probe: DiskProbe) {
         // The send fails only if the controller has stopped.
-        let _ = across(self.submissions.send_async(Submission::Probed(probe))).await;
+        let _ = across(self.submissions.send_async(Submission::DiskProbe(probe))).await;
     }
 
     /// Returns the counter of files that are out of disk space.

@@ -62,7 +62,7 @@ impl Core {
         self.monitor.disk.tick(now, is_full, brokers);
         let fault = self.monitor.disk.fault();
         self.report_disk(now, fault);
-        if fault.is_some() && self.leading.is_some() {
+        if fault.is_some() && self.leader_state.is_some() {
             // Append the report first: a successor that lacks it would lose its election.
             self.advance_changes(now);
             self.transfer_leadership();

@@ -47,7 +47,7 @@ pub(super) struct NetworkEffects {
     pub(super) messages: Vec<Message>,
     /// Requests to send. Results go to [`Core::handle_call_result`].
     pub(super) calls: Vec<Call>,
-    /// Brokers whose ports to probe. Results go to [`Core::port_probed`].
+    /// Brokers whose ports to probe. Results go to [`Core::handle_port_probe`].
     pub(super) port_probes: Vec<BrokerId>,
     /// Broker addresses to pass to the transport.
     pub(super) peers: Vec<PeerAddress>,
@@ -56,7 +56,7 @@ pub(super) struct NetworkEffects {
 /// The controller's state machines and their associated state.
 ///
 /// Only this file modifies the quorum and the cluster; other modules read them. Each `pub(super)`
-/// field belongs to the module of the same duty, which extends this type with its logic.
+/// field belongs to the corresponding module, which extends this type with its logic.
 pub(super) struct Core {
     identity: ControllerIdentity,
     quorum: Quorum,
@@ -64,7 +64,7 @@ pub(super) struct Core {
     leases: Leases,
     voters: Voters,
     applied: Index,
-    pub(super) leading: Option<LeaderState>,
+    pub(super) leader_state: Option<LeaderState>,
     pub(super) pending_changes: PendingChanges,
     pub(super) balancing: Balancing,
     pub(super) status_requests: StatusRequests,
@@ -106,7 +106,7 @@ impl Core {
             leases,
             voters,
             applied,
-            leading: None,
+            leader_state: None,
             pending_changes: PendingChanges::default(),
             balancing: Balancing::default(),
             status_requests: StatusRequests::new(),
@@ -158,7 +158,7 @@ impl Core {
         std::mem::take(&mut self.writes)
     }
 
-    /// Schedules a port probe. The result goes to [`Self::port_probed`].
+    /// Schedules a port probe. The result goes to [`Self::handle_port_probe`].
     pub(super) fn probe_port(&mut self, broker: BrokerId) {
         self.network.port_probes.push(broker);
     }
@@ -171,7 +171,7 @@ impl Core {
     /// Applies the settings that can change at run time.
     pub(super) fn apply_settings(&mut self, settings: ControllerSettings) {
         self.voters.configure(settings.voter_settings);
-        self.identity = self.identity.clone().with(settings);
+        self.identity = self.identity.clone().with_settings(settings);
     }
 
     /// Feeds an input to the lease state machine and returns its effects.
@@ -238,8 +238,8 @@ impl Core {
     }
 
     /// Extends the failure detection timeouts if the controller runs later than it was `due`.
-    pub(super) fn woke(&mut self, now: Timestamp, due: Timestamp) {
-        self.monitor.overload.woke(now, due);
+    pub(super) fn record_wakeup(&mut self, now: Timestamp, due: Timestamp) {
+        self.monitor.overload.record_wakeup(now, due);
         let grace_ms = self.monitor.overload.grace_ms(now);
         self.quorum.set_grace(grace_ms);
         self.leases.set_grace(grace_ms);
@@ -251,7 +251,7 @@ impl Core {
             return None;
         }
         let changes_deadline = self.pending_changes.deadline();
-        if self.is_standalone() && self.leading.is_some() && self.broker_epoch().is_some() {
+        if self.is_standalone() && self.leader_state.is_some() && self.broker_epoch().is_some() {
             return changes_deadline;
         }
         let leadership = self.leadership_deadline();
@@ -307,9 +307,9 @@ impl Core {
     }
 
     /// Records that the disk is full. A leader that cannot write hands over to another voter.
-    pub(super) fn disk_is_full(&mut self) {
+    pub(super) fn handle_disk_full(&mut self) {
         self.full = true;
-        if self.leading.is_some() && !self.is_standalone() {
+        if self.leader_state.is_some() && !self.is_standalone() {
             self.transfer_leadership();
         }
     }
@@ -328,7 +328,7 @@ impl Core {
     }
 
     /// Returns the changes since the last call, if there are any.
-    pub(super) fn publish(&mut self) -> Option<Published> {
+    pub(super) fn take_update(&mut self) -> Option<Published> {
         if self.changes.is_empty() {
             return None;
         }
@@ -392,10 +392,10 @@ impl Core {
                 self.begin_snapshot()
             }
             Effect::SnapshotRequested { .. } => {}
-            Effect::BecameLeader { term } => self.lead(now, term),
+            Effect::BecameLeader { term } => self.become_leader(now, term),
             Effect::BecameFollower { term, leader } => self.become_follower(now, term, leader),
-            Effect::Rejected { id, why: reason } => self.change_rejected(now, id, reason),
-            Effect::Violated { from, violation } => {
+            Effect::Rejected { id, reason } => self.change_rejected(now, id, reason),
+            Effect::ProtocolViolation { from, violation } => {
                 tracing::warn!(%from, %violation, "ignored a metadata quorum message");
             }
         }
@@ -427,7 +427,7 @@ impl Core {
                 self.persist_founding_id();
             }
             let changes = outcome.as_ref().map_or(0, |applied| applied.changes.len());
-            self.backlog.applied(bytes.len(), changes);
+            self.backlog.record_command(bytes.len(), changes);
             let outcome = outcome.map(|applied| {
                 self.changes.extend(applied.changes);
                 applied.response
@@ -476,12 +476,12 @@ impl Core {
         self.inputs.push_back(Input::SnapshotTaken { index, data });
     }
 
-    fn lead(&mut self, now: Timestamp, term: Term) {
+    fn become_leader(&mut self, now: Timestamp, term: Term) {
         if !self.is_standalone() {
             tracing::info!(%term, "this broker leads the metadata quorum");
         }
-        self.leading = Some(LeaderState::new(term));
-        self.voters.lead();
+        self.leader_state = Some(LeaderState::new(term));
+        self.voters.start_term();
         self.requeue_changes(Some(self.identity.broker));
         self.restart_heartbeat(now);
     }
@@ -501,7 +501,7 @@ impl Core {
             }
             None => tracing::info!(%term, "this broker knows no leader of the metadata quorum"),
         }
-        if self.leading.take().is_some() {
+        if self.leader_state.take().is_some() {
             self.balancing = Balancing::default();
             self.feed_leases(now, LeaseInput::Resign);
         }

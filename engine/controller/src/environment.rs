@@ -37,7 +37,7 @@ pub trait PeerTransport: 'static {
 
     /// Sets the founding claim that precedes this broker's quorum messages. It may also apply to
     /// messages that are already queued.
-    fn claim(&self, claim: FoundingClaim) {
+    fn set_founding_claim(&self, claim: FoundingClaim) {
         let _ = claim;
     }
 

@@ -38,7 +38,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const UNREACHABLE_INTERVAL_MS: u64 = 3_000;
 
 /// Replaces `UNREACHABLE_INTERVAL_MS` while this broker is about to found a cluster.
-const FOUNDER_ABSENT_MS: u64 = 100;
+const FOUNDING_INTERVAL_MS: u64 = 100;
 
 /// Interval between comparisons with a broker that responded.
 const REACHABLE_INTERVAL_MS: u64 = 30_000;
@@ -97,24 +97,25 @@ impl Core {
             // If the sender's claim has changed since the last comparison, compare again now, so
             // that both sides learn the details.
             let other = self.founding_ids.peer_state(message.from, now);
-            if matches!(other.metadata, PeerMetadata::Summary(copy) if copy.claim != claim) {
+            if matches!(other.metadata, PeerMetadata::Summary(summary) if summary.claim != claim) {
                 other.next_query_at = other.next_query_at.min(now);
                 self.founding_ids.next_check_at = now;
             }
         }
         // A broker that finds its cluster already running may have lost its data directory. With an
         // empty log it would vote for a candidate that lacks entries it once acknowledged.
-        let is_ballot = matches!(message.body, Body::PreVote { .. } | Body::Vote { .. });
+        let is_vote_request = matches!(message.body, Body::PreVote { .. } | Body::Vote { .. });
         own_claim.admits(&claim, &message.body)
-            && !(is_ballot && self.is_unfounded() && claim.is_committed)
-            && (!self.has_discovered_cluster() || self.is_established_cluster(&claim) && !is_ballot)
+            && !(is_vote_request && self.is_unfounded() && claim.is_committed)
+            && (!self.has_discovered_cluster()
+                || self.is_established_cluster(&claim) && !is_vote_request)
     }
 
     /// Returns whether the claim belongs to a cluster that is known to exist. An uncommitted claim
     /// can qualify, because the current leader may have the founding ID in its log without having
     /// applied it.
     fn is_established_cluster(&self, claim: &FoundingClaim) -> bool {
-        let mut others = self.founding_ids.others.values();
+        let mut others = self.founding_ids.peers.values();
         let confirms_claim = |other: &PeerState| {
             matches!(other.metadata, PeerMetadata::Summary(it)
                 if it.claim.is_committed && it.claim.founding == claim.founding)
@@ -125,7 +126,7 @@ impl Core {
     /// Returns whether this broker was about to found a cluster but has discovered an existing one.
     pub(super) fn has_discovered_cluster(&self) -> bool {
         let has_committed_claim = |other: &PeerState| matches!(other.metadata, PeerMetadata::Summary(it) if it.claim.is_committed);
-        self.is_unfounded() && self.founding_ids.others.values().any(has_committed_claim)
+        self.is_unfounded() && self.founding_ids.peers.values().any(has_committed_claim)
     }
 
     fn is_unfounded(&self) -> bool {
@@ -142,13 +143,13 @@ impl Core {
         }
         let founding_ids = &self.founding_ids;
         let has_responded = |voter: &BrokerId| {
-            let other = founding_ids.others.get(voter);
+            let other = founding_ids.peers.get(voter);
             *voter == self.identity().broker
                 || other.is_some_and(|it| it.metadata != PeerMetadata::Unreachable)
         };
-        let is_late = now >= founding_ids.discovery_deadline
+        let is_discovery_over = now >= founding_ids.discovery_deadline
             || self.identity().voters.iter().all(has_responded);
-        (!is_late).then_some(founding_ids.discovery_deadline)
+        (!is_discovery_over).then_some(founding_ids.discovery_deadline)
     }
 
     /// Starts the comparisons that are due.
@@ -157,7 +158,7 @@ impl Core {
             return;
         }
         let wait = match self.is_unfounded() {
-            true => FOUNDER_ABSENT_MS,
+            true => FOUNDING_INTERVAL_MS,
             false => CHECK_INTERVAL_MS,
         };
         self.founding_ids.next_check_at = add_ms(now, wait);
@@ -193,18 +194,18 @@ impl Core {
     }
 
     /// Handles another broker's comparison request.
-    pub(super) fn compare(
+    pub(super) fn handle_compare_request(
         &mut self,
         now: Timestamp,
         from: BrokerId,
         peer_summary: MetadataSummary,
     ) -> PeerResponse {
         self.record_peer_metadata(now, from, PeerMetadata::Summary(peer_summary));
-        PeerResponse::Compared(self.summary())
+        PeerResponse::Summary(self.summary())
     }
 
     /// Handles the response to a comparison. Returns `false` if `id` is another call.
-    pub(super) fn compared(
+    pub(super) fn handle_compare_response(
         &mut self,
         now: Timestamp,
         id: u64,
@@ -214,26 +215,26 @@ impl Core {
             return false;
         };
         let metadata = match result {
-            Ok(PeerResponse::Compared(peer_summary)) => PeerMetadata::Summary(*peer_summary),
+            Ok(PeerResponse::Summary(peer_summary)) => PeerMetadata::Summary(*peer_summary),
             Err(rejection) if rejection.code == ErrorCode::InvalidRequest => {
                 PeerMetadata::Unsupported
             }
             Ok(_) | Err(_) => PeerMetadata::Unreachable,
         };
         self.record_peer_metadata(now, broker, metadata);
-        let copy = match metadata {
-            PeerMetadata::Summary(copy) => Some(copy),
+        let summary = match metadata {
+            PeerMetadata::Summary(summary) => Some(summary),
             PeerMetadata::Unreachable | PeerMetadata::Unsupported => None,
         };
-        for survey in &mut self.founding_ids.comparisons {
-            if survey.open.remove(&id) {
-                survey.summaries.push((broker, copy));
+        for comparison in &mut self.founding_ids.comparisons {
+            if comparison.pending_calls.remove(&id) {
+                comparison.summaries.push((broker, summary));
             }
         }
         let responded = self
             .founding_ids
             .comparisons
-            .extract_if(.., |it| it.open.is_empty());
+            .extract_if(.., |it| it.pending_calls.is_empty());
         for PendingComparison {
             summaries, reply, ..
         } in responded
@@ -249,10 +250,10 @@ impl Core {
         let has_leader = self.quorum().leader().is_some();
         let other = self.founding_ids.peer_state(broker, now);
         let wait = match metadata {
-            PeerMetadata::Unreachable if is_unfounded => FOUNDER_ABSENT_MS,
+            PeerMetadata::Unreachable if is_unfounded => FOUNDING_INTERVAL_MS,
             PeerMetadata::Unreachable => UNREACHABLE_INTERVAL_MS,
             // One of the two brokers has no leader yet, so its summary is not final.
-            PeerMetadata::Summary(copy) if copy.leader.is_none() || !has_leader => {
+            PeerMetadata::Summary(summary) if summary.leader.is_none() || !has_leader => {
                 UNREACHABLE_INTERVAL_MS
             }
             PeerMetadata::Unsupported | PeerMetadata::Summary(_) => REACHABLE_INTERVAL_MS,
@@ -262,47 +263,47 @@ impl Core {
         if metadata == PeerMetadata::Unreachable {
             return;
         }
-        let PeerMetadata::Summary(copy) = metadata else {
+        let PeerMetadata::Summary(summary) = metadata else {
             other.metadata = metadata;
             return;
         };
-        let is_foreign = own_claim.contradicts(&copy.claim);
+        let is_foreign = own_claim.contradicts(&summary.claim);
         let was_logged = std::mem::replace(&mut other.is_logged, is_foreign);
-        let was_invited = self.has_discovered_cluster();
+        let was_discovered = self.has_discovered_cluster();
         self.founding_ids.peer_state(broker, now).metadata = metadata;
         if is_foreign && !was_logged {
-            tracing::error!("{}", self.foreign_broker_message(broker, &copy));
+            tracing::error!("{}", self.foreign_broker_message(broker, &summary));
         }
-        if !was_invited && self.has_discovered_cluster() {
+        if !was_discovered && self.has_discovered_cluster() {
             tracing::info!(%broker, "the cluster already exists; joining it instead of creating one");
         }
     }
 
     /// Returns whether a broker belongs to another cluster with the same cluster ID.
     pub(super) fn is_foreign_broker(&self, broker: BrokerId) -> bool {
-        let copy = self.founding_ids.peer_summary(broker);
-        copy.is_some_and(|copy| self.founding_ids.claim().is_foreign_to(&copy.claim))
+        let summary = self.founding_ids.peer_summary(broker);
+        summary.is_some_and(|summary| self.founding_ids.claim().is_foreign_to(&summary.claim))
     }
 
     /// Rejects a request if `broker` belongs to another cluster.
     pub(super) fn reject_foreign_broker(&self, broker: BrokerId) -> Result<(), Rejection> {
-        let copy = self.founding_ids.peer_summary(broker);
-        match copy.filter(|_| self.is_foreign_broker(broker)) {
-            Some(copy) => Err(Rejection::new(
+        let summary = self.founding_ids.peer_summary(broker);
+        match summary.filter(|_| self.is_foreign_broker(broker)) {
+            Some(summary) => Err(Rejection::new(
                 ErrorCode::InconsistentClusterId,
-                self.foreign_broker_message(broker, &copy),
+                self.foreign_broker_message(broker, &summary),
             )),
             None => Ok(()),
         }
     }
 
-    fn foreign_broker_message(&self, broker: BrokerId, copy: &MetadataSummary) -> String {
+    fn foreign_broker_message(&self, broker: BrokerId, summary: &MetadataSummary) -> String {
         let (local_id, id) = (self.identity().broker, self.identity().cluster);
         let local_topics = u32::try_from(self.cluster().topics().len()).unwrap_or(u32::MAX);
         // Without a leader, a broker does not know how much of its log is committed.
-        let is_sure = self.quorum().leader().is_some() && copy.leader.is_some();
-        let advice = match (local_topics, copy.topics) {
-            _ if !is_sure => "Decide which cluster to keep. Then stop the brokers of the other one, move \
+        let both_have_leaders = self.quorum().leader().is_some() && summary.leader.is_some();
+        let advice = match (local_topics, summary.topics) {
+            _ if !both_have_leaders => "Decide which cluster to keep. Then stop the brokers of the other one, move \
                               their data directories away, keep those until their data is no longer \
                               needed, and start the brokers with controller.quorum.voters set to a \
                               broker of the remaining cluster"
@@ -327,7 +328,7 @@ impl Core {
     }
 
     /// Compares the metadata of all brokers, for a client.
-    pub(super) fn survey(&mut self, now: Timestamp, reply: SummariesReply) {
+    pub(super) fn compare_metadata(&mut self, now: Timestamp, reply: SummariesReply) {
         if self.founding_ids.comparisons.len() >= MAX_PENDING_COMPARISONS {
             let message = "too many pending metadata comparisons; try again";
             let rejection = Rejection::new(ErrorCode::RequestTimedOut, message);
@@ -341,19 +342,19 @@ impl Core {
         };
         // A foreign broker may know this broker's address although the reverse is not true. Such
         // brokers repeat their comparisons, so report their last summary.
-        let logged = self.founding_ids.others.iter().filter(|(id, other)| {
+        let foreign_brokers = self.founding_ids.peers.iter().filter(|(id, other)| {
             !others.contains(id)
                 && now < add_ms(other.next_query_at, REACHABLE_INTERVAL_MS)
                 && self.is_foreign_broker(**id)
         });
-        summaries.extend(logged.map(|(id, _)| (*id, self.founding_ids.peer_summary(*id))));
+        summaries.extend(foreign_brokers.map(|(id, _)| (*id, self.founding_ids.peer_summary(*id))));
         if others.is_empty() {
             let _ = reply.try_send(Ok(summaries));
             return;
         }
-        let open = others.into_iter().map(|it| self.compare_with(it)).collect();
+        let pending_calls = others.into_iter().map(|it| self.compare_with(it)).collect();
         self.founding_ids.comparisons.push(PendingComparison {
-            open,
+            pending_calls,
             summaries,
             reply,
         });
@@ -410,10 +411,10 @@ const fn emulates_legacy_version(_: BrokerId) -> bool {
 
 #[cfg(test)]
 thread_local! {
-    pub(super) static EARLIER: std::cell::RefCell<BTreeSet<BrokerId>> = std::cell::RefCell::default();
+    pub(super) static LEGACY_BROKERS: std::cell::RefCell<BTreeSet<BrokerId>> = std::cell::RefCell::default();
 }
 
 #[cfg(test)]
 pub(super) fn emulates_legacy_version(broker: BrokerId) -> bool {
-    EARLIER.with_borrow(|earlier| earlier.contains(&broker))
+    LEGACY_BROKERS.with_borrow(|legacy_brokers| legacy_brokers.contains(&broker))
 }

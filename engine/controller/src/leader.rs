@@ -36,23 +36,24 @@ impl Core {
     /// Returns whether this node is the leader and has applied everything that was ever
     /// acknowledged.
     pub(super) fn is_ready_leader(&self) -> bool {
-        self.leading.is_some_and(|leading| leading.is_ready)
+        self.leader_state
+            .is_some_and(|leader_state| leader_state.is_ready)
     }
 
     /// Marks the leader as ready once an entry of its own term is applied, which implies that all
     /// earlier entries are.
     pub(super) fn confirm_leadership(&mut self, now: Timestamp, term: Term) {
-        let Some(leading) = self.leading.as_mut() else {
+        let Some(leader_state) = self.leader_state.as_mut() else {
             return;
         };
-        if leading.term != term || leading.is_ready {
+        if leader_state.term != term || leader_state.is_ready {
             return;
         }
-        leading.is_ready = true;
-        leading.balance_at = add_ms(now, BALANCE_INTERVAL_MS);
-        leading.move_at = leading.balance_at;
-        leading.voters_at = add_ms(now, VOTERS_INTERVAL_MS);
-        leading.checked_at = now;
+        leader_state.is_ready = true;
+        leader_state.leader_balance_at = add_ms(now, BALANCE_INTERVAL_MS);
+        leader_state.replica_balance_at = leader_state.leader_balance_at;
+        leader_state.voters_at = add_ms(now, VOTERS_INTERVAL_MS);
+        leader_state.checked_at = now;
         self.handle_lease(now, LeaseInput::Lead);
         // The previous leader has usually died.
         self.probe_ports_now(now);
@@ -61,9 +62,9 @@ impl Core {
     /// Applies new settings. If this node is the leader, its topic defaults take effect on all
     /// brokers.
     pub(super) fn configure(&mut self, settings: ControllerSettings) {
-        let are_others = self.identity().topic_defaults != settings.topic_defaults;
-        if let Some(leading) = self.leading.as_mut().filter(|_| are_others) {
-            leading.defaults_proposed = false;
+        let defaults_changed = self.identity().topic_defaults != settings.topic_defaults;
+        if let Some(leader_state) = self.leader_state.as_mut().filter(|_| defaults_changed) {
+            leader_state.defaults_proposed = false;
         }
         if self.identity().rebalance != settings.rebalance {
             self.abandon_round();
@@ -72,42 +73,45 @@ impl Core {
     }
 
     pub(super) fn advance_leadership(&mut self, now: Timestamp) {
-        let Some(leading) = self.leading.filter(|leading| leading.is_ready) else {
+        let Some(leader_state) = self
+            .leader_state
+            .filter(|leader_state| leader_state.is_ready)
+        else {
             return;
         };
         if self.is_standalone() {
             return;
         }
-        if self.cluster().id().is_none() && !leading.founding {
+        if self.cluster().id().is_none() && !leader_state.founding_proposed {
             let command = Command::CreateCluster {
                 cluster: self.identity().cluster,
                 level: FOUNDING_LEVEL,
             };
-            if let Some(leading) = self.leading.as_mut() {
-                leading.founding = true;
+            if let Some(leader_state) = self.leader_state.as_mut() {
+                leader_state.founding_proposed = true;
             }
             self.queue_own_change(now, MetadataChange::Command(command));
         }
         self.propose_founding_id(now);
-        if self.cluster().id().is_some() && !leading.defaults_proposed {
+        if self.cluster().id().is_some() && !leader_state.defaults_proposed {
             self.propose_defaults(now);
         }
-        if now >= add_ms(leading.checked_at, CHECK_INTERVAL_MS) {
-            self.check_leases(now, leading.checked_at);
+        if now >= add_ms(leader_state.checked_at, CHECK_INTERVAL_MS) {
+            self.check_leases(now, leader_state.checked_at);
         }
-        if now >= leading.handover_at && self.applied() > leading.handed_over {
+        if now >= leader_state.handover_at && self.applied() > leader_state.handed_over {
             self.hand_over_partitions(now);
         }
-        if now >= leading.voters_at {
-            if let Some(leading) = self.leading.as_mut() {
-                leading.voters_at = add_ms(now, VOTERS_INTERVAL_MS);
+        if now >= leader_state.voters_at {
+            if let Some(leader_state) = self.leader_state.as_mut() {
+                leader_state.voters_at = add_ms(now, VOTERS_INTERVAL_MS);
             }
             self.check_voters(now);
         }
-        if now >= leading.balance_at {
+        if now >= leader_state.leader_balance_at {
             self.balance_leaders(now);
         }
-        if now >= leading.move_at {
+        if now >= leader_state.replica_balance_at {
             self.balance_replicas(now);
         }
     }
@@ -115,8 +119,8 @@ impl Core {
     /// Proposes this broker's topic defaults as the cluster's defaults. Leader eligibility depends
     /// on `min.insync.replicas`, so partition leaders and the metadata must agree on it.
     fn propose_defaults(&mut self, now: Timestamp) {
-        if let Some(leading) = self.leading.as_mut() {
-            leading.defaults_proposed = true;
+        if let Some(leader_state) = self.leader_state.as_mut() {
+            leader_state.defaults_proposed = true;
         }
         let present = self.cluster().configs(ConfigOwner::AllBrokers);
         let configured_defaults = self.identity().topic_defaults.iter();
@@ -150,10 +154,10 @@ impl Core {
     /// Moves leaderships off brokers with a disk fault. The controller does this because those brokers may not see the metadata.
     fn hand_over_partitions(&mut self, now: Timestamp) {
         let (commands, applied) = (self.cluster().handovers(), self.applied());
-        if let Some(leading) = self.leading.as_mut() {
-            leading.handover_at = add_ms(now, HANDOVER_INTERVAL_MS);
+        if let Some(leader_state) = self.leader_state.as_mut() {
+            leader_state.handover_at = add_ms(now, HANDOVER_INTERVAL_MS);
             if commands.is_empty() {
-                leading.handed_over = applied;
+                leader_state.handed_over = applied;
             }
         }
         // While earlier proposals are uncommitted, these would only duplicate them.
@@ -172,18 +176,22 @@ impl Core {
             tracing::debug!("the lease check was delayed; restarting all leases");
             self.handle_lease(now, LeaseInput::Lead);
         }
-        if let Some(leading) = self.leading.as_mut() {
-            leading.checked_at = now;
+        if let Some(leader_state) = self.leader_state.as_mut() {
+            leader_state.checked_at = now;
         }
         self.heartbeat_locally(now);
         self.handle_lease(now, LeaseInput::Tick);
     }
 
     pub(super) fn leadership_deadline(&self) -> Option<Timestamp> {
-        let leading = self.leading.filter(|leading| leading.is_ready)?;
-        let check = add_ms(leading.checked_at, CHECK_INTERVAL_MS);
-        let balance_at = leading.balance_at.min(leading.move_at);
-        Some(check.min(balance_at).min(leading.voters_at))
+        let leader_state = self
+            .leader_state
+            .filter(|leader_state| leader_state.is_ready)?;
+        let check = add_ms(leader_state.checked_at, CHECK_INTERVAL_MS);
+        let balance_at = leader_state
+            .leader_balance_at
+            .min(leader_state.replica_balance_at);
+        Some(check.min(balance_at).min(leader_state.voters_at))
     }
 
     /// Handles another broker's heartbeat.
@@ -191,20 +199,20 @@ impl Core {
         &mut self,
         now: Timestamp,
         from: BrokerId,
-        beat: Heartbeat,
+        heartbeat: Heartbeat,
     ) -> PeerResponse {
         let rejected = |code| PeerResponse::Heartbeat {
             code,
             fenced: true,
             may_stop: false,
         };
-        if from != beat.broker {
+        if from != heartbeat.broker {
             return rejected(ErrorCode::ClusterAuthorizationFailed);
         }
         if !self.is_ready_leader() {
             return rejected(ErrorCode::NotController);
         }
-        let response = self.handle_lease(now, LeaseInput::Heartbeat(beat));
+        let response = self.handle_lease(now, LeaseInput::Heartbeat(heartbeat));
         response.unwrap_or_else(|| rejected(ErrorCode::NotController))
     }
 
@@ -269,8 +277,8 @@ impl Core {
 
     /// Moves a few leaders back to their preferred replicas.
     fn balance_leaders(&mut self, now: Timestamp) {
-        if let Some(leading) = self.leading.as_mut() {
-            leading.balance_at = add_ms(now, BALANCE_INTERVAL_MS);
+        if let Some(leader_state) = self.leader_state.as_mut() {
+            leader_state.leader_balance_at = add_ms(now, BALANCE_INTERVAL_MS);
         }
         let moves = match self.identity().rebalance.leaders {
             true => self.cluster().unbalanced_leaders(MAX_CONCURRENT_MOVES),

@@ -83,11 +83,11 @@ impl Core {
             .unreachable
             .take_if(|(broker, _)| Some(*broker) != leader);
         if leader.is_some() {
-            discovery.leaderless = None;
+            discovery.leaderless_since = None;
             discovery.reported_as_leader_since = None;
             discovery.reported_leader = None;
         } else {
-            discovery.leaderless.get_or_insert(now);
+            discovery.leaderless_since.get_or_insert(now);
         }
         if self.leader_discovery_deadline().is_none_or(|at| now < at) {
             return;
@@ -105,14 +105,14 @@ impl Core {
     pub(super) fn leader_discovery_deadline(&self) -> Option<Timestamp> {
         let leader_discovery = &self.leader_discovery;
         let unreachable_since = leader_discovery.unreachable.map(|(_, since)| since);
-        let since = leader_discovery.leaderless.or(unreachable_since)?;
+        let since = leader_discovery.leaderless_since.or(unreachable_since)?;
         if leader_discovery.query.is_some() || leader_discovery.reported_leader.is_some() {
             return None;
         }
         let local_id = self.identity().broker;
         let is_member =
             self.quorum().status().membership.contains(local_id) && !self.has_discovered_cluster();
-        let wait_until = match is_member || leader_discovery.leaderless.is_none() {
+        let wait_until = match is_member || leader_discovery.leaderless_since.is_none() {
             true => add_ms(since, LEADER_WAIT_MS),
             false => since,
         };
@@ -128,7 +128,7 @@ impl Core {
     ) -> bool {
         match self.leader_discovery.query {
             Some(DiscoveryQuery::Founding { id: query_id, peer }) if query_id == id => {
-                self.compared(now, id, result);
+                self.handle_compare_response(now, id, result);
                 self.leader_discovery.query = None;
                 self.leader_discovery.not_before = add_ms(now, QUERY_INTERVAL_MS);
                 // An older version does not support the request.

@@ -106,7 +106,7 @@ pub struct ControllerIdentity {
     /// The ID of this run of the process.
     pub incarnation: IncarnationId,
     /// The previous broker epoch, if the last shutdown was clean.
-    pub clean_from: Option<BrokerEpoch>,
+    pub clean_shutdown_epoch: Option<BrokerEpoch>,
     /// Whether the broker has partition logs, so that missing metadata is a loss.
     pub has_logs: bool,
     /// The initial voters of a new quorum; empty or only this broker if it is the sole founder. For
@@ -126,7 +126,7 @@ pub struct ControllerIdentity {
     /// all brokers.
     pub topic_defaults: Vec<Override>,
     /// Target replication factor of internal topics, reached once there are enough brokers.
-    pub own_replicas: usize,
+    pub internal_replicas: usize,
     /// The automatic rebalancing that this broker performs as the quorum leader.
     pub rebalance: Rebalance,
     /// Settings of the quorum protocol.
@@ -148,8 +148,8 @@ pub struct ControllerSettings {
     pub voter_settings: VoterSettings,
     /// See [`ControllerIdentity::topic_defaults`].
     pub topic_defaults: Vec<Override>,
-    /// See [`ControllerIdentity::own_replicas`].
-    pub own_replicas: usize,
+    /// See [`ControllerIdentity::internal_replicas`].
+    pub internal_replicas: usize,
     /// See [`ControllerIdentity::rebalance`].
     pub rebalance: Rebalance,
     /// See [`ControllerIdentity::isolation_timeout_ms`].
@@ -166,7 +166,7 @@ impl ControllerIdentity {
             broker,
             cluster,
             incarnation,
-            clean_from: None,
+            clean_shutdown_epoch: None,
             has_logs: false,
             voters: Vec::new(),
             has_peers: false,
@@ -175,7 +175,7 @@ impl ControllerIdentity {
             endpoints: Vec::new(),
             shards: 1,
             topic_defaults: Vec::new(),
-            own_replicas: 1,
+            internal_replicas: 1,
             rebalance: Rebalance::default(),
             quorum: QuorumSettings::default(),
             leases: LeaseSettings::default(),
@@ -187,11 +187,11 @@ impl ControllerIdentity {
 
     /// Returns this identity with `settings` applied.
     #[must_use]
-    pub fn with(self, settings: ControllerSettings) -> Self {
+    pub fn with_settings(self, settings: ControllerSettings) -> Self {
         Self {
             voter_settings: settings.voter_settings,
             topic_defaults: settings.topic_defaults,
-            own_replicas: settings.own_replicas,
+            internal_replicas: settings.internal_replicas,
             rebalance: settings.rebalance,
             isolation_timeout_ms: settings.isolation_timeout_ms,
             access_guard: settings.access_guard,
@@ -238,7 +238,7 @@ pub enum ControllerError {
          {configured:?}: to expand it into a cluster, list only {broker}@HOST:PORT in that setting, on \
          this broker and on each new one; the new brokers become voters automatically"
     )]
-    Founders {
+    StandaloneAsInitialVoter {
         /// This broker.
         broker: BrokerId,
         /// The configured voters.
@@ -249,7 +249,7 @@ pub enum ControllerError {
         "the data directory belongs to a cluster that also has brokers {others:?}; start the broker with \
          controller.quorum.voters, cluster.id and its certificates"
     )]
-    Others {
+    MemberAsStandalone {
         /// The other brokers in the stored metadata.
         others: Vec<u32>,
     },
@@ -257,7 +257,7 @@ pub enum ControllerError {
     #[error(
         "the metadata belongs to cluster {found}, but this broker is configured for {configured}"
     )]
-    Cluster {
+    ClusterIdMismatch {
         /// The stored cluster ID.
         found: ClusterId,
         /// The configured cluster ID.

@@ -13,7 +13,7 @@ use millrace_replication::quorum::{Index, Input, PeerStatus};
 use super::core::Core;
 use super::listeners::QUIC_LISTENER;
 use super::state::add_ms;
-use super::state::lifecycle::{OwnProposal, Stop};
+use super::state::lifecycle::{OwnProposal, PendingShutdown};
 use super::state::pending_changes::ChangeOrigin;
 use super::state::replies::Outcome;
 
@@ -30,13 +30,13 @@ const EXPECTED_REJECTIONS: u32 = 10;
 const MAX_UNSEEN_REGISTRATIONS: u32 = 15;
 
 /// Interval at which a founding leader checks whether the cluster has been founded.
-const FOUNDING_MS: u64 = 10;
+const FOUNDING_CHECK_INTERVAL_MS: u64 = 10;
 
 /// Heartbeat interval during shutdown. The broker's leaderships move within a few heartbeats.
-const STOPPING_INTERVAL_MS: u64 = 20;
+const SHUTDOWN_HEARTBEAT_INTERVAL_MS: u64 = 20;
 
 /// Timeout for handing over leaderships at shutdown.
-const STOP_TIMEOUT_MS: u64 = 10_000;
+const SHUTDOWN_TIMEOUT_MS: u64 = 10_000;
 
 impl Core {
     /// Returns this broker's registration.
@@ -56,9 +56,9 @@ impl Core {
 
     pub(super) fn advance_lifecycle(&mut self, now: Timestamp) {
         if self.is_standalone() {
-            return self.advance_stop(now);
+            return self.advance_shutdown(now);
         }
-        match self.registered_as() {
+        match self.registered_epoch() {
             Some(epoch) => {
                 self.lifecycle.unseen_registrations = 0;
                 self.lifecycle.unseen_in_contact = 0;
@@ -66,26 +66,26 @@ impl Core {
             }
             None => self.register_when_due(now),
         }
-        self.advance_stop(now);
+        self.advance_shutdown(now);
     }
 
     pub(super) fn lifecycle_deadline(&self) -> Timestamp {
         let lifecycle = &self.lifecycle;
-        let next = match self.registered_as() {
-            Some(_) if lifecycle.beating.is_some() => Timestamp(i64::MAX),
+        let next = match self.registered_epoch() {
+            Some(_) if lifecycle.heartbeat_call.is_some() => Timestamp(i64::MAX),
             Some(_) => lifecycle.heartbeat_at,
             None if lifecycle.registering => Timestamp(i64::MAX),
             None => lifecycle.register_at,
         };
-        let stop = lifecycle
-            .stop
+        let shutdown_deadline = lifecycle
+            .shutdown
             .as_ref()
             .filter(|it| !it.waiting.is_empty())
-            .map_or(Timestamp(i64::MAX), Stop::deadline);
-        next.min(stop)
+            .map_or(Timestamp(i64::MAX), PendingShutdown::deadline);
+        next.min(shutdown_deadline)
     }
 
-    fn registered_as(&self) -> Option<BrokerEpoch> {
+    fn registered_epoch(&self) -> Option<BrokerEpoch> {
         self.broker_epoch()
             .filter(|epoch| self.lifecycle.unregistered != Some(*epoch))
     }
@@ -96,11 +96,11 @@ impl Core {
         }
         if self.cluster().id().is_none() && self.is_ready_leader() {
             // This node is about to found the cluster.
-            self.lifecycle.register_at = add_ms(now, FOUNDING_MS);
+            self.lifecycle.register_at = add_ms(now, FOUNDING_CHECK_INTERVAL_MS);
             return;
         }
         self.lifecycle.registering = true;
-        let registration = self.registration(self.identity().clean_from);
+        let registration = self.registration(self.identity().clean_shutdown_epoch);
         let command = Command::Register(registration);
         self.queue_change(
             now,
@@ -123,7 +123,7 @@ impl Core {
             OwnProposal::ReportDisk(fault) if outcome.is_ok() => {
                 self.monitor.disk_reported(fault, at)
             }
-            OwnProposal::ReportDisk(_) | OwnProposal::Lead => {}
+            OwnProposal::ReportDisk(_) | OwnProposal::LeaderDecision => {}
         }
     }
 
@@ -208,11 +208,11 @@ impl Core {
             self.heartbeat_locally(now);
         } else if let Some(leader) = self.presumed_leader()
             && leader != self.identity().broker
-            && self.lifecycle.beating.is_none()
+            && self.lifecycle.heartbeat_call.is_none()
         {
-            let beat = PeerRequest::Heartbeat(self.heartbeat(epoch));
+            let request = PeerRequest::Heartbeat(self.heartbeat(epoch));
             let timeout = Duration::from_millis(2 * self.identity().heartbeat_interval_ms);
-            self.lifecycle.beating = Some(self.call(leader, &beat, timeout));
+            self.lifecycle.heartbeat_call = Some(self.call(leader, &request, timeout));
         }
     }
 
@@ -222,10 +222,10 @@ impl Core {
             return;
         };
         self.monitor.lease_renewed(now);
-        let beat = self.heartbeat(epoch);
-        let response = self.handle_lease(now, LeaseInput::Heartbeat(beat));
+        let heartbeat = self.heartbeat(epoch);
+        let response = self.handle_lease(now, LeaseInput::Heartbeat(heartbeat));
         if let Some(PeerResponse::Heartbeat { may_stop, .. }) = response {
-            self.allow_stop(may_stop);
+            self.allow_shutdown(may_stop);
         }
     }
 
@@ -234,13 +234,13 @@ impl Core {
             broker: self.identity().broker,
             epoch,
             applied: self.applied(),
-            wants_to_stop: self.lifecycle.stop.is_some(),
+            wants_to_stop: self.lifecycle.shutdown.is_some(),
         }
     }
 
     fn heartbeat_interval_ms(&self) -> u64 {
-        match self.lifecycle.stop {
-            Some(_) => STOPPING_INTERVAL_MS,
+        match self.lifecycle.shutdown {
+            Some(_) => SHUTDOWN_HEARTBEAT_INTERVAL_MS,
             None => self.identity().heartbeat_interval_ms,
         }
     }
@@ -251,10 +251,10 @@ impl Core {
         id: u64,
         result: Result<PeerResponse, Rejection>,
     ) {
-        if self.lifecycle.beating != Some(id) {
+        if self.lifecycle.heartbeat_call != Some(id) {
             return;
         }
-        self.lifecycle.beating = None;
+        self.lifecycle.heartbeat_call = None;
         match result {
             Ok(PeerResponse::Heartbeat { code, may_stop, .. }) => {
                 self.leader_reached();
@@ -267,14 +267,15 @@ impl Core {
                     }
                     code => {
                         // A broker that is shutting down does not register again.
-                        if code == ErrorCode::BrokerIdNotRegistered && self.lifecycle.stop.is_none()
+                        if code == ErrorCode::BrokerIdNotRegistered
+                            && self.lifecycle.shutdown.is_none()
                         {
                             self.lifecycle.unregistered = self.broker_epoch();
                         }
                         self.report_error(&Rejection::new(code, "the heartbeat was rejected"));
                     }
                 }
-                self.allow_stop(may_stop);
+                self.allow_shutdown(may_stop);
             }
             Ok(_) | Err(_) => {
                 self.invalidate_presumed_leader(now, None);
@@ -286,48 +287,49 @@ impl Core {
 
     /// Abandons the heartbeat to the former leader and schedules a new one immediately.
     pub(super) fn restart_heartbeat(&mut self, now: Timestamp) {
-        self.lifecycle.beating = None;
+        self.lifecycle.heartbeat_call = None;
         self.lifecycle.heartbeat_at = now;
     }
 
     /// Starts a controlled shutdown. `reply` is signalled when the broker may stop.
     pub(super) fn prepare_shutdown(&mut self, now: Timestamp, reply: flume::Sender<()>) {
-        let until = add_ms(now, STOP_TIMEOUT_MS);
-        let stop = self.lifecycle.stop.get_or_insert(Stop {
+        let until = add_ms(now, SHUTDOWN_TIMEOUT_MS);
+        let shutdown = self.lifecycle.shutdown.get_or_insert(PendingShutdown {
             until,
             waiting: Vec::new(),
             is_allowed: false,
-            leaderless: None,
+            leaderless_since: None,
         });
-        stop.waiting.push(reply);
+        shutdown.waiting.push(reply);
         self.lifecycle.heartbeat_at = now;
         self.advance_lifecycle(now);
         self.advance_changes(now);
     }
 
-    fn allow_stop(&mut self, is_allowed: bool) {
-        if let Some(stop) = self.lifecycle.stop.as_mut() {
-            stop.is_allowed |= is_allowed;
+    fn allow_shutdown(&mut self, is_allowed: bool) {
+        if let Some(shutdown) = self.lifecycle.shutdown.as_mut() {
+            shutdown.is_allowed |= is_allowed;
         }
     }
 
-    fn advance_stop(&mut self, now: Timestamp) {
+    fn advance_shutdown(&mut self, now: Timestamp) {
         let skips_handover =
             self.is_standalone() || self.broker_epoch().is_none() || self.failure().is_some();
         let has_leader = self.quorum().leader().is_some();
-        let Some(stop) = self.lifecycle.stop.as_mut() else {
+        let Some(shutdown) = self.lifecycle.shutdown.as_mut() else {
             return;
         };
-        stop.leaderless = match has_leader {
+        shutdown.leaderless_since = match has_leader {
             true => None,
-            false => stop.leaderless.or(Some(now)),
+            false => shutdown.leaderless_since.or(Some(now)),
         };
-        if stop.waiting.is_empty() || !(stop.is_allowed || skips_handover || now >= stop.deadline())
+        if shutdown.waiting.is_empty()
+            || !(shutdown.is_allowed || skips_handover || now >= shutdown.deadline())
         {
             return;
         }
-        let waiting = std::mem::take(&mut stop.waiting);
-        stop.until = Timestamp(i64::MAX);
+        let waiting = std::mem::take(&mut shutdown.waiting);
+        shutdown.until = Timestamp(i64::MAX);
         self.transfer_leadership();
         for reply in waiting {
             let _ = reply.try_send(());

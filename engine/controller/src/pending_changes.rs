@@ -26,9 +26,11 @@ use super::projection::Projection;
 use super::state::add_ms;
 use super::state::balancing::LoadRequest;
 use super::state::lifecycle::OwnProposal;
-use super::state::pending_changes::{ChangeOrigin, NOW, Pending, PendingChanges, WithheldOutcome};
+use super::state::pending_changes::{
+    ChangeOrigin, NOW, PendingChange, PendingChanges, WithheldOutcome,
+};
 use super::state::replies::{Outcome, PeerReply};
-use super::status_requests::reported;
+use super::status_requests::extract_report;
 
 /// The released logger name of this module.
 const LOGGER: &str = "millrace_controller::asks";
@@ -54,18 +56,18 @@ impl Core {
         &mut self,
         now: Timestamp,
         change: MetadataChange,
-        from: ChangeOrigin,
+        origin: ChangeOrigin,
         is_retry: bool,
     ) {
-        let pending = Pending {
+        let pending = PendingChange {
             change,
-            from,
+            origin,
             deadline: add_ms(now, CHANGE_TIMEOUT_MS),
             not_before: NOW,
             after: ProposalId::default(),
-            again: is_retry,
+            is_retry,
         };
-        if let Some(rejection) = self.rejects_all() {
+        if let Some(rejection) = self.failure_rejection() {
             self.respond(now, pending, self.applied(), Err(rejection));
         } else if self.pending_changes.len() >= MAX_PENDING_CHANGES {
             let rejection = Rejection::new(
@@ -80,7 +82,12 @@ impl Core {
 
     /// Queues a change of the quorum leader itself. It is dropped if this node loses leadership.
     pub(super) fn queue_own_change(&mut self, now: Timestamp, change: MetadataChange) {
-        self.queue_change(now, change, ChangeOrigin::Own(OwnProposal::Lead), false);
+        self.queue_change(
+            now,
+            change,
+            ChangeOrigin::Own(OwnProposal::LeaderDecision),
+            false,
+        );
     }
 
     /// Handles a request from another controller.
@@ -98,15 +105,15 @@ impl Core {
                 let _ = reply.try_send(Err(rejection));
             }
             Ok(PeerRequest::Compare(peer_summary)) => {
-                let response = self.compare(now, from, peer_summary);
+                let response = self.handle_compare_request(now, from, peer_summary);
                 let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
             Ok(_) if self.is_foreign_broker(from) => {
                 let rejection = self.reject_foreign_broker(from).err();
                 let _ = reply.try_send(Err(rejection.unwrap_or_else(timed_out)));
             }
-            Ok(PeerRequest::Heartbeat(beat)) => {
-                let response = self.handle_heartbeat(now, from, beat);
+            Ok(PeerRequest::Heartbeat(heartbeat)) => {
+                let response = self.handle_heartbeat(now, from, heartbeat);
                 let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
             Ok(PeerRequest::Condition) => {
@@ -118,10 +125,8 @@ impl Core {
                 let response = PeerResponse::Introduction(self.discovery_response());
                 let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
-            Ok(PeerRequest::MetadataChange {
-                change,
-                again: is_retry,
-            }) => match check_peer(from, &change) {
+            Ok(PeerRequest::MetadataChange { change, is_retry }) => match check_peer(from, &change)
+            {
                 Ok(()) => {
                     self.repair_membership(from, &change);
                     // The next tick handles it in one batch with the other new changes.
@@ -166,19 +171,19 @@ impl Core {
                     self.invalidate_presumed_leader(now, Some(to));
                     self.retry(
                         now,
-                        Pending {
-                            again: true,
+                        PendingChange {
+                            is_retry: true,
                             ..pending
                         },
                     );
                 }
             }
         } else if let Some(reply) = self.status_requests.remove(&id) {
-            let _ = reply.try_send(reported(result));
+            let _ = reply.try_send(extract_report(result));
         } else if let Some(broker) = self.load_callee(id) {
-            self.load_received(broker, result);
+            self.handle_load_response(broker, result);
         } else if !self.handle_discovery_response(now, id, &result)
-            && !self.compared(now, id, &result)
+            && !self.handle_compare_response(now, id, &result)
             && !self.handle_condition_response(now, id, &result)
         {
             self.handle_heartbeat_response(now, id, result);
@@ -219,7 +224,7 @@ impl Core {
     }
 
     /// Validates and proposes a change as the leader.
-    fn validate_and_propose(&mut self, now: Timestamp, pending: Pending) {
+    fn validate_and_propose(&mut self, now: Timestamp, pending: PendingChange) {
         if !self.is_ready_leader() {
             self.pending_changes.waiting.push_back(pending);
             return;
@@ -234,7 +239,7 @@ impl Core {
         }
         let command = match &pending.change {
             MetadataChange::Command(command) => {
-                let is_own = matches!(pending.from, ChangeOrigin::Own(_));
+                let is_own = matches!(pending.origin, ChangeOrigin::Own(_));
                 self.check_founding(command, is_own)
                     .map(|()| command.clone())
             }
@@ -245,7 +250,7 @@ impl Core {
                     return self
                         .pending_changes
                         .waiting
-                        .push_back(Pending { after, ..pending });
+                        .push_back(PendingChange { after, ..pending });
                 }
             },
             MetadataChange::Voters(change) => {
@@ -257,7 +262,7 @@ impl Core {
             Ok(command) => {
                 let id = self.propose(pending, &command);
                 self.pending_changes.deletions.record(&command);
-                self.pending_changes.projection.proposed(id, command);
+                self.pending_changes.projection.record_proposal(id, command);
             }
             Err(rejection) => self.respond(now, pending, self.applied(), Err(rejection)),
         }
@@ -317,7 +322,7 @@ impl Core {
         if !self
             .pending_changes
             .proposed
-            .contains_key(&self.pending_changes.raise)
+            .contains_key(&self.pending_changes.level_proposal)
         {
             let level = LARGE_METADATA;
             tracing::info!(
@@ -326,11 +331,11 @@ impl Core {
                 "raising the feature level, because a request exceeds the limits of earlier releases"
             );
             self.propose_immediately(&Command::SetFeatureLevel { level });
-            self.pending_changes.raise = self.pending_changes.last_proposal;
+            self.pending_changes.level_proposal = self.pending_changes.last_proposal;
         }
     }
 
-    fn propose(&mut self, pending: Pending, command: &Command) -> ProposalId {
+    fn propose(&mut self, pending: PendingChange, command: &Command) -> ProposalId {
         let id = self.allocate_proposal_id();
         self.pending_changes.proposed.insert(id, pending);
         let command = command.to_bytes_at(self.cluster().feature_level());
@@ -339,7 +344,11 @@ impl Core {
     }
 
     /// Proposes a membership change on behalf of a waiting caller.
-    pub(super) fn propose_change(&mut self, pending: Pending, change: MembershipChange) {
+    pub(super) fn propose_membership_change(
+        &mut self,
+        pending: PendingChange,
+        change: MembershipChange,
+    ) {
         let id = self.allocate_proposal_id();
         self.pending_changes.proposed.insert(id, pending);
         self.queue_batch();
@@ -349,13 +358,13 @@ impl Core {
     /// Like [`Self::queue_own_change`], but does not wait until the leader is ready. The command
     /// must be valid in any state.
     pub(super) fn propose_immediately(&mut self, command: &Command) {
-        let pending = Pending {
+        let pending = PendingChange {
             change: MetadataChange::Command(command.clone()),
-            from: ChangeOrigin::Own(OwnProposal::Lead),
+            origin: ChangeOrigin::Own(OwnProposal::LeaderDecision),
             deadline: Timestamp(i64::MAX),
             not_before: NOW,
             after: ProposalId::default(),
-            again: false,
+            is_retry: false,
         };
         self.propose(pending, command);
         self.queue_batch();
@@ -369,7 +378,7 @@ impl Core {
     /// Returns whether any proposal that this node initiated as the leader is unresolved.
     pub(super) fn has_own_proposals(&self) -> bool {
         let mut proposed = self.pending_changes.proposed.values();
-        proposed.any(|it| matches!(it.from, ChangeOrigin::Own(OwnProposal::Lead)))
+        proposed.any(|it| matches!(it.origin, ChangeOrigin::Own(OwnProposal::LeaderDecision)))
     }
 
     /// Returns whether a reassignment has been requested but not applied yet.
@@ -382,9 +391,9 @@ impl Core {
         pending.any(|it| matches!(it.change, MetadataChange::Command(Command::Reassign { .. })))
     }
 
-    fn forward_change(&mut self, now: Timestamp, pending: Pending, leader: Option<BrokerId>) {
-        match (&pending.from, leader) {
-            (ChangeOrigin::Own(OwnProposal::Lead), _) => {}
+    fn forward_change(&mut self, now: Timestamp, pending: PendingChange, leader: Option<BrokerId>) {
+        match (&pending.origin, leader) {
+            (ChangeOrigin::Own(OwnProposal::LeaderDecision), _) => {}
             (ChangeOrigin::Peer(_), _) => {
                 let rejection = self.not_leader_error();
                 self.respond(now, pending, self.applied(), Err(rejection));
@@ -394,10 +403,10 @@ impl Core {
         }
     }
 
-    fn forward(&mut self, now: Timestamp, pending: Pending, to: BrokerId) {
+    fn forward(&mut self, now: Timestamp, pending: PendingChange, to: BrokerId) {
         let request = PeerRequest::MetadataChange {
             change: pending.change.clone(),
-            again: pending.again,
+            is_retry: pending.is_retry,
         };
         let len = request.to_bytes().len();
         if len > MAX_FORWARDED_LEN {
@@ -449,8 +458,8 @@ impl Core {
             }
             ProposalError::Unknown => self.retry(
                 now,
-                Pending {
-                    again: true,
+                PendingChange {
+                    is_retry: true,
                     ..pending
                 },
             ),
@@ -461,9 +470,9 @@ impl Core {
         }
     }
 
-    pub(super) fn retry(&mut self, now: Timestamp, pending: Pending) {
+    pub(super) fn retry(&mut self, now: Timestamp, pending: PendingChange) {
         let not_before = add_ms(now, RETRY_MS);
-        self.pending_changes.waiting.push_back(Pending {
+        self.pending_changes.waiting.push_back(PendingChange {
             not_before,
             ..pending
         });
@@ -475,8 +484,8 @@ impl Core {
         for (id, (to, pending)) in forwarded {
             match leader == Some(to) {
                 true => drop(self.pending_changes.forwarded.insert(id, (to, pending))),
-                false => self.pending_changes.waiting.push_back(Pending {
-                    again: true,
+                false => self.pending_changes.waiting.push_back(PendingChange {
+                    is_retry: true,
                     ..pending
                 }),
             }
@@ -493,7 +502,7 @@ impl Core {
         }
         let pending_changes = &mut self.pending_changes;
         let mut expired = Vec::new();
-        let is_due = |it: &Pending| now >= it.deadline;
+        let is_due = |it: &PendingChange| now >= it.deadline;
         expired.extend(extract(&mut pending_changes.waiting, is_due));
         let proposed = pending_changes.proposed.extract_if(.., |_, it| is_due(it));
         expired.extend(proposed.map(|(_, it)| it));
@@ -519,14 +528,14 @@ impl Core {
     pub(super) fn respond(
         &mut self,
         now: Timestamp,
-        pending: Pending,
+        pending: PendingChange,
         at: Index,
         outcome: Outcome,
     ) {
-        let Pending {
+        let PendingChange {
             change,
-            from,
-            again: is_retry,
+            origin: from,
+            is_retry,
             ..
         } = pending;
         let outcome = match is_retry {
@@ -551,7 +560,7 @@ impl Core {
     }
 
     /// Sends the withheld outcomes once every shard has applied the entry `at`.
-    pub(super) fn published(&mut self, at: Index) {
+    pub(super) fn handle_published(&mut self, at: Index) {
         if self.failure().is_some() {
             return self.release_outcomes(|_| true);
         }
@@ -571,7 +580,7 @@ impl Core {
 
     /// Rejects all pending changes after this node has failed.
     pub(super) fn reject_all(&mut self) {
-        let Some(rejection) = self.rejects_all() else {
+        let Some(rejection) = self.failure_rejection() else {
             return;
         };
         let pending_changes = std::mem::take(&mut self.pending_changes);
@@ -583,7 +592,7 @@ impl Core {
             .waiting
             .into_iter()
             .chain(pending_changes.proposed.into_values());
-        for Pending { from, .. } in pending.chain(forwarded) {
+        for PendingChange { origin: from, .. } in pending.chain(forwarded) {
             match from {
                 ChangeOrigin::Client(reply) => drop(reply.try_send(Err(rejection.clone()))),
                 ChangeOrigin::Peer(reply) => {
@@ -597,7 +606,7 @@ impl Core {
         }
     }
 
-    fn rejects_all(&self) -> Option<Rejection> {
+    fn failure_rejection(&self) -> Option<Rejection> {
         let cause = self.failure()?;
         Some(Rejection::new(
             ErrorCode::KafkaStorageError,
@@ -715,7 +724,10 @@ fn timed_out() -> Rejection {
     )
 }
 
-fn extract(from: &mut VecDeque<Pending>, is_due: impl Fn(&Pending) -> bool) -> Vec<Pending> {
+fn extract(
+    from: &mut VecDeque<PendingChange>,
+    is_due: impl Fn(&PendingChange) -> bool,
+) -> Vec<PendingChange> {
     let (due, rest) = std::mem::take(from)
         .into_iter()
         .partition::<Vec<_>, _>(is_due);

@@ -20,10 +20,10 @@ const PROBE_INTERVAL_MS: u64 = 100;
 
 impl Core {
     pub(super) fn advance_port_probes(&mut self, now: Timestamp) {
-        if now < self.port_probes.at || self.is_standalone() {
+        if now < self.port_probes.next_probe_at || self.is_standalone() {
             return;
         }
-        self.port_probes.at = add_ms(now, PROBE_INTERVAL_MS);
+        self.port_probes.next_probe_at = add_ms(now, PROBE_INTERVAL_MS);
         for broker in self.probe_targets() {
             if self.port_probes.in_flight.insert(broker) {
                 self.probe_port(broker);
@@ -33,15 +33,15 @@ impl Core {
 
     /// Makes the next round of probes due immediately.
     pub(super) fn probe_ports_now(&mut self, now: Timestamp) {
-        self.port_probes.at = now;
+        self.port_probes.next_probe_at = now;
     }
 
     pub(super) fn port_probes_deadline(&self) -> Option<Timestamp> {
-        (!self.is_standalone()).then_some(self.port_probes.at)
+        (!self.is_standalone()).then_some(self.port_probes.next_probe_at)
     }
 
     /// Handles the result of a probe.
-    pub(super) fn port_probed(&mut self, now: Timestamp, broker: BrokerId, is_closed: bool) {
+    pub(super) fn handle_port_probe(&mut self, now: Timestamp, broker: BrokerId, is_closed: bool) {
         self.port_probes.in_flight.remove(&broker);
         if !is_closed {
             self.port_probes.gone.remove(&broker);

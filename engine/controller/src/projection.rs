@@ -28,7 +28,7 @@ struct Cached {
 impl Projection {
     /// Records a proposed command, if it creates, grows or deletes a topic, takes a broker out of
     /// service, or may delete a user or an ACL.
-    pub(super) fn proposed(&mut self, id: ProposalId, command: Command) {
+    pub(super) fn record_proposal(&mut self, id: ProposalId, command: Command) {
         let affects_planning = match &command {
             Command::CreateTopic(_)
             | Command::CreatePartitions { .. }

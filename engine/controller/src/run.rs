@@ -30,7 +30,7 @@ use super::state::condition::Condition;
 use super::state::pending_changes::ChangeOrigin;
 
 /// Retry interval while the disk is full.
-const FULL_INTERVAL: Duration = Duration::from_millis(100);
+const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum number of items taken from each queue per iteration. These changes share one write.
 const MAX_BURST: usize = 256;
@@ -49,7 +49,7 @@ enum Event {
     Measured(LoadRequest, Result<LoadReport, Rejection>),
     Planned(Box<Round>),
     CallCompleted(u64, Result<Bytes, Rejection>),
-    Probed(BrokerId, bool),
+    PortProbed(BrokerId, bool),
     Tick,
     /// All clients have been dropped.
     Closed,
@@ -85,7 +85,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
     /// every shard has installed the image. `measure` returns this broker's load.
     pub async fn run(
         self,
-        out: impl PeerTransport,
+        transport: impl PeerTransport,
         publish: impl AsyncFn(Published),
         measure: impl AsyncFn() -> Result<LoadReport, Rejection>,
     ) {
@@ -97,7 +97,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             inbox,
         } = self;
         drop(client);
-        let out = Rc::new(out);
+        let transport = Rc::new(transport);
         let mut work = InFlight {
             disk: Disk::Idle(metadata_log),
             publishing: None,
@@ -111,7 +111,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             core.tick(time.now());
             let claim = core.founding_ids.claim();
             if claimed.replace(claim) != Some(claim) {
-                out.claim(claim);
+                transport.set_founding_claim(claim);
             }
             let condition = core.monitor.condition();
             if condition != reported && inbox.conditions.try_send(condition).is_ok() {
@@ -119,21 +119,22 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             }
             let network = core.take_network_effects();
             for message in network.messages {
-                out.send(message.to, message.to_bytes());
+                transport.send(message.to, message.to_bytes());
             }
             for mut call in network.calls {
                 call.timeout += Duration::from_millis(core.monitor.overload.grace_ms(time.now()));
-                let response = send_request(Rc::clone(&out), time.clone(), call);
+                let response = send_request(Rc::clone(&transport), time.clone(), call);
                 work.network.push(Box::pin(response));
             }
             for broker in network.port_probes {
-                let out = Rc::clone(&out);
-                let probe = async move { Event::Probed(broker, out.is_gone(broker).await) };
+                let transport = Rc::clone(&transport);
+                let probe =
+                    async move { Event::PortProbed(broker, transport.is_gone(broker).await) };
                 work.network.push(Box::pin(probe));
             }
             let peers = network.peers;
             if !peers.is_empty() {
-                out.add_addresses(&peers);
+                transport.add_addresses(&peers);
             }
             work.disk.write(&mut core);
             if work.publishing.is_none() {
@@ -160,12 +161,12 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             let due = core.deadline(now).map(|due| due.max(now));
             let timer = wait_until(&time, due);
             let working = poll_fn(|cx| work.poll(cx, &time));
-            let event = or(working, or(next_of(&inbox), timer)).await;
+            let event = or(working, or(next_inbox_event(&inbox), timer)).await;
             if matches!(event, Event::Closed) {
                 return;
             }
             let now = time.now();
-            core.woke(now, due.unwrap_or(now));
+            core.record_wakeup(now, due.unwrap_or(now));
             handle_event(&mut core, now, event);
             take_burst(&mut core, &time, &inbox);
         }
@@ -215,12 +216,12 @@ impl<J: MetadataLog> InFlight<'_, J> {
 }
 
 /// The result of a write, with the metadata log and the writes handed back.
-type Written<J> = (J, Vec<Write>, Result<(), MetadataLogError>);
+type WriteResult<J> = (J, Vec<Write>, Result<(), MetadataLogError>);
 
 /// The metadata log, either idle or writing.
 enum Disk<J> {
     Idle(J),
-    Busy(LocalFuture<'static, Written<J>>),
+    Busy(LocalFuture<'static, WriteResult<J>>),
     /// A write has failed, and the metadata log's contents are unknown.
     Failed,
 }
@@ -255,7 +256,7 @@ impl<J: MetadataLog> Disk<J> {
             Err(MetadataLogError::Full) => {
                 let time = time.clone();
                 *self = Self::Busy(Box::pin(async move {
-                    time.sleep(FULL_INTERVAL).await;
+                    time.sleep(DISK_FULL_RETRY_INTERVAL).await;
                     persist(metadata_log, writes).await
                 }));
                 Event::DiskFull
@@ -268,13 +269,13 @@ impl<J: MetadataLog> Disk<J> {
     }
 }
 
-async fn persist<J: MetadataLog>(mut metadata_log: J, writes: Vec<Write>) -> Written<J> {
+async fn persist<J: MetadataLog>(mut metadata_log: J, writes: Vec<Write>) -> WriteResult<J> {
     let result = metadata_log.persist(&writes).await;
     (metadata_log, writes, result)
 }
 
 /// Sends a request to another controller, with a timeout.
-async fn send_request<T: Time>(out: Rc<impl PeerTransport>, time: T, call: Call) -> Event {
+async fn send_request<T: Time>(transport: Rc<impl PeerTransport>, time: T, call: Call) -> Event {
     let Call {
         id,
         to,
@@ -286,7 +287,7 @@ async fn send_request<T: Time>(out: Rc<impl PeerTransport>, time: T, call: Call)
         let message = format!("broker {to} did not answer in time");
         Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
-    Event::CallCompleted(id, or(out.call(to, request), timed_out).await)
+    Event::CallCompleted(id, or(transport.call(to, request), timed_out).await)
 }
 
 /// Starts publishing the changes. If there are none, releases the waiting responses at once.
@@ -295,8 +296,8 @@ fn start_publishing<'a>(
     publish: &'a impl AsyncFn(Published),
 ) -> Option<LocalFuture<'a, Index>> {
     let at = core.applied();
-    let Some(published) = core.publish() else {
-        core.published(at);
+    let Some(published) = core.take_update() else {
+        core.handle_published(at);
         return None;
     };
     Some(Box::pin(async move {
@@ -305,8 +306,8 @@ fn start_publishing<'a>(
     }))
 }
 
-async fn next_of(inbox: &Inbox) -> Event {
-    let arrived = async {
+async fn next_inbox_event(inbox: &Inbox) -> Event {
+    let message = async {
         across(inbox.messages.recv_async())
             .await
             .map(Event::Message)
@@ -316,7 +317,7 @@ async fn next_of(inbox: &Inbox) -> Event {
             .await
             .map(Event::Submitted)
     };
-    or(arrived, submitted).await.unwrap_or(Event::Closed)
+    or(message, submitted).await.unwrap_or(Event::Closed)
 }
 
 async fn wait_until(time: &impl Time, deadline: Option<Timestamp>) -> Event {
@@ -331,8 +332,8 @@ async fn wait_until(time: &impl Time, deadline: Option<Timestamp>) -> Event {
 
 /// Handles the messages and requests that are already queued, so that they share one write.
 fn take_burst(core: &mut Core, time: &impl Time, inbox: &Inbox) {
-    for arrived in inbox.messages.try_iter().take(MAX_BURST) {
-        handle_event(core, time.now(), Event::Message(arrived));
+    for message in inbox.messages.try_iter().take(MAX_BURST) {
+        handle_event(core, time.now(), Event::Message(message));
     }
     for submission in inbox.submissions.try_iter().take(MAX_BURST) {
         handle_event(core, time.now(), Event::Submitted(submission));
@@ -348,14 +349,14 @@ fn handle_event(core: &mut Core, now: Timestamp, event: Event) {
         }) => core.handle_message(now, from, claim, &message),
         Event::Submitted(submission) => handle_submission(core, now, submission),
         Event::Persisted(write) => core.handle_persisted(now, write),
-        Event::DiskFull => core.disk_is_full(),
+        Event::DiskFull => core.handle_disk_full(),
         Event::Failed(error) => core.fail(error.to_string()),
-        Event::Published(at) => core.published(at),
+        Event::Published(at) => core.handle_published(at),
         Event::Encoded(index, data) => core.feed(now, Input::SnapshotTaken { index, data }),
-        Event::Measured(request, report) => core.load_measured(request, report),
+        Event::Measured(request, report) => core.handle_local_load(request, report),
         Event::Planned(round) => core.handle_plan(now, *round),
         Event::CallCompleted(id, result) => core.handle_call_result(now, id, result),
-        Event::Probed(broker, is_closed) => core.port_probed(now, broker, is_closed),
+        Event::PortProbed(broker, is_closed) => core.handle_port_probe(now, broker, is_closed),
         Event::Tick | Event::Closed => {}
     }
 }
@@ -368,10 +369,10 @@ fn handle_submission(core: &mut Core, now: Timestamp, submission: Submission) {
         Submission::Peer(from, request, reply) => core.serve(now, from, &request, reply),
         Submission::Status(reply) => drop(reply.try_send(core.status())),
         Submission::DescribeQuorum(reply) => core.request_status(now, reply),
-        Submission::CompareMetadata(reply) => core.survey(now, reply),
+        Submission::CompareMetadata(reply) => core.compare_metadata(now, reply),
         Submission::BalancePlan(reply) => drop(reply.try_send(core.balancing.plan.clone())),
         Submission::Configure(settings) => core.configure(settings),
-        Submission::Probed(probe) => core.monitor.probed(probe),
+        Submission::DiskProbe(probe) => core.monitor.record_disk_probe(probe),
         Submission::PrepareShutdown(reply) => core.prepare_shutdown(now, reply),
     }
 }

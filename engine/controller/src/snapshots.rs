@@ -27,7 +27,7 @@ pub(super) struct Backlog {
 
 impl Backlog {
     /// Records an applied command with its size and its number of changes.
-    pub(super) fn applied(&mut self, bytes: usize, changes: usize) {
+    pub(super) fn record_command(&mut self, bytes: usize, changes: usize) {
         self.commands += 1;
         self.changes += changes;
         self.bytes += bytes;

@@ -97,7 +97,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             Index::ZERO => Cluster::default(),
             _ => Cluster::from_snapshot(&recovered.snapshot.data)?,
         };
-        let previous_epoch = former_epoch(&identity, &cluster, &recovered.entries);
+        let previous_epoch = previous_broker_epoch(&identity, &cluster, &recovered.entries);
         let others = other_brokers(&identity, &cluster, &recovered.entries);
         let founding_ids = FoundingIds::new(&cluster, &recovered.entries, now);
         let addresses = peer_addresses(&identity, &cluster, &recovered.entries);
@@ -174,7 +174,7 @@ async fn reject_unreleased<D: Disk>(disk: &D, metadata: &Path) -> Result<(), Con
 
 /// Returns this broker's previous epoch, as far as it can be determined without applying the log. A
 /// wrong guess costs one more registration attempt.
-fn former_epoch(
+fn previous_broker_epoch(
     identity: &ControllerIdentity,
     cluster: &Cluster,
     entries: &[Entry],
@@ -263,12 +263,12 @@ async fn start_standalone<J: MetadataLog, T: Time>(
     time: &T,
 ) -> Result<(), ControllerError> {
     let broker = core.identity().broker;
-    let mut rounds = 0;
+    let mut attempts = 0;
     core.tick(time.now());
     loop {
-        let can_begin = core.leading.is_some() && !core.has_proposals();
-        if can_begin && !core.is_serving() && rounds < MAX_REGISTRATION_ATTEMPTS {
-            rounds += 1;
+        let can_begin = core.leader_state.is_some() && !core.has_proposals();
+        if can_begin && !core.is_serving() && attempts < MAX_REGISTRATION_ATTEMPTS {
+            attempts += 1;
             core.begin_incarnation(time.now(), previous_epoch);
         }
         let writes = core.take_writes();
@@ -289,7 +289,7 @@ async fn start_standalone<J: MetadataLog, T: Time>(
         return Err(ControllerError::Rejected(rejection));
     }
     // Discard the change list, because the shards start from the current state.
-    core.publish();
+    core.take_update();
     Ok(())
 }
 
@@ -341,11 +341,11 @@ fn check_voters(
         let others: Vec<u32> = others.into_iter().filter(|id| *id != local_id.0).collect();
         return match others.is_empty() {
             true => Ok(()),
-            false => Err(ControllerError::Others { others }),
+            false => Err(ControllerError::MemberAsStandalone { others }),
         };
     }
     if !stored.is_empty() && is_sole_voter && others.is_empty() && !identity.is_sole_founder() {
-        return Err(ControllerError::Founders {
+        return Err(ControllerError::StandaloneAsInitialVoter {
             broker: local_id,
             configured: identity.voters.iter().map(|id| id.0).collect(),
         });
@@ -359,10 +359,12 @@ fn check_voters(
 
 fn check_cluster(core: &Core) -> Result<(), ControllerError> {
     match core.cluster().id() {
-        Some(stored) if stored != core.identity().cluster => Err(ControllerError::Cluster {
-            found: stored,
-            configured: core.identity().cluster,
-        }),
+        Some(stored) if stored != core.identity().cluster => {
+            Err(ControllerError::ClusterIdMismatch {
+                found: stored,
+                configured: core.identity().cluster,
+            })
+        }
         _ => Ok(()),
     }
 }

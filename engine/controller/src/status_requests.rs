@@ -55,7 +55,9 @@ impl Core {
 }
 
 /// Extracts the report from another controller's response.
-pub(super) fn reported(result: Result<PeerResponse, Rejection>) -> Result<QuorumReport, Rejection> {
+pub(super) fn extract_report(
+    result: Result<PeerResponse, Rejection>,
+) -> Result<QuorumReport, Rejection> {
     match result? {
         PeerResponse::Status(report) => Ok(report),
         PeerResponse::Outcome {
@@ -67,7 +69,7 @@ pub(super) fn reported(result: Result<PeerResponse, Rejection>) -> Result<Quorum
         | PeerResponse::Introduction(_)
         | PeerResponse::Load(_)
         | PeerResponse::Condition(_)
-        | PeerResponse::Compared(_) => {
+        | PeerResponse::Summary(_) => {
             let message = "the leader of the metadata quorum sent an unexpected response";
             Err(Rejection::new(ErrorCode::UnknownServerError, message))
         }

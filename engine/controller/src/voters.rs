@@ -6,7 +6,7 @@ use millrace_replication::cluster::{VoterChange, VoterStep};
 use millrace_replication::quorum::{Input, MembershipChange};
 
 use super::core::Core;
-use super::state::pending_changes::Pending;
+use super::state::pending_changes::PendingChange;
 
 /// Interval between checks of the voters. A replacement takes a few steps, and none is urgent.
 pub(super) const VOTERS_INTERVAL_MS: u64 = 500;
@@ -37,7 +37,7 @@ impl Core {
     pub(super) fn start_voter_change(
         &mut self,
         now: Timestamp,
-        pending: Pending,
+        pending: PendingChange,
         change: VoterChange,
     ) {
         match self.voter_step_for(now, change) {
@@ -47,7 +47,7 @@ impl Core {
                     ?change,
                     "changing the metadata quorum membership on request"
                 );
-                self.propose_change(pending, change);
+                self.propose_membership_change(pending, change);
             }
             Ok(VoterStep::TransferLeadership(to)) => {
                 tracing::info!(%to, "transferring quorum leadership on request");

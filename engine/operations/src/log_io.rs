@@ -33,20 +33,20 @@ pub(crate) async fn try_read(
     partition: &Rc<Partition>,
     range: Range<Offset>,
     limit: usize,
-    before: Source,
+    previous_source: Source,
 ) -> Result<Option<(LogRead, Source)>, ErrorCode> {
     if !partition.reads_remotely(range.start) {
-        match read_local(shard, partition, range.clone(), limit, before).await {
+        match read_local(shard, partition, range.clone(), limit, previous_source).await {
             Ok((runs, source)) => return Ok(Some((LogRead::local(runs), source))),
             Err(ReadError::Evicted { .. }) => {}
-            Err(error) => return Err(failed(partition, &error)),
+            Err(error) => return Err(read_error_code(partition, &error)),
         }
     }
     let read = partition
         .remote()
         .try_read(range, limit, Access::Sequential);
     Ok(read
-        .map_err(|error| failed(partition, &error))?
+        .map_err(|error| read_error_code(partition, &error))?
         .map(|read| (read, Source::Device)))
 }
 
@@ -69,7 +69,9 @@ pub(crate) async fn read_frame(
         return Ok(read.runs);
     }
     let read = Box::pin(partition.read(range, 1, Access::Random)).await;
-    Ok(read.map_err(|error| failed(partition, &error))?.runs)
+    Ok(read
+        .map_err(|error| read_error_code(partition, &error))?
+        .runs)
 }
 
 /// Waits until the offsets of a read-only partition are current.
@@ -79,17 +81,17 @@ pub(crate) async fn refresh_offsets(partition: &Partition) -> Result<(), Rejecti
         .map_err(|error| Rejection::new(error.code(), format!("{}: {error}", partition.name())))
 }
 
-/// Data in memory is read in the foreground, unless `before` shows that the consumer had to wait
+/// Data in memory is read in the foreground, unless `previous_source` shows that the consumer had to wait
 /// for the device. All other reads run on the catch-up queue.
 async fn read_local(
     shard: &Shard,
     partition: &Rc<Partition>,
     range: Range<Offset>,
     limit: usize,
-    before: Source,
+    previous_source: Source,
 ) -> Result<(Vec<Run>, Source), ReadError> {
     let log = partition.log();
-    if before == Source::Memory
+    if previous_source == Source::Memory
         && log.is_in_tail(range.start)
         && let Some(Ok(runs)) = now_or_never(log.read(range.start, limit, range.end))
     {
@@ -97,20 +99,19 @@ async fn read_local(
         return Ok((runs, Source::Memory));
     }
     let reader = Rc::clone(partition);
-    let mut reading =
-        Box::pin(async move { reader.log().read(range.start, limit, range.end).await });
-    let at_once = match before {
-        Source::Memory => poll_once(reading.as_mut()).await,
+    let mut read = Box::pin(async move { reader.log().read(range.start, limit, range.end).await });
+    let immediate = match previous_source {
+        Source::Memory => poll_once(read.as_mut()).await,
         Source::Device => None,
     };
-    let (runs, source) = match at_once {
+    let (runs, source) = match immediate {
         Some(runs) => (runs, Source::Memory),
         None => {
             let cold = async move {
-                match poll_once(reading.as_mut()).await {
-                    Some(runs) if before == Source::Device => (runs, Source::Memory),
+                match poll_once(read.as_mut()).await {
+                    Some(runs) if previous_source == Source::Device => (runs, Source::Memory),
                     Some(runs) => (runs, Source::Device),
-                    None => (reading.await, Source::Device),
+                    None => (read.await, Source::Device),
                 }
             };
             shard.spawn_catch_up(cold).await
@@ -129,11 +130,11 @@ pub(crate) async fn aborted_in(
     read: &LogRead,
 ) -> Result<Option<Vec<AbortedTransaction>>, ErrorCode> {
     let aborted = partition.aborted_in(read).await;
-    aborted.map_err(|error| failed(partition, &error))
+    aborted.map_err(|error| read_error_code(partition, &error))
 }
 
 /// Returns the error code for a failed read.
-pub(crate) fn failed(partition: &Partition, error: &ReadError) -> ErrorCode {
+pub(crate) fn read_error_code(partition: &Partition, error: &ReadError) -> ErrorCode {
     let code = partition.read_failed(error);
     if code != ErrorCode::OffsetOutOfRange {
         millrace_log::debug!(partition = partition.name(), %error, "cannot serve a consumer");
@@ -155,18 +156,18 @@ pub(crate) fn headers(run: &Run) -> impl Iterator<Item = (usize, BatchHeader)> {
 
 pub(crate) fn is_aborted(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
     let base = header.base_offset;
-    let is_of = |transaction: &AbortedTransaction| {
+    let contains_batch = |transaction: &AbortedTransaction| {
         transaction.producer == header.producer_id
             && (transaction.first..transaction.marker).contains(&base)
     };
     header.attributes.is_transactional()
         && !header.attributes.is_control()
-        && aborted.iter().any(is_of)
+        && aborted.iter().any(contains_batch)
 }
 
 /// Waits until the whole log is committed. The previous leader may have acknowledged more than this
 /// one initially knows to be committed.
-pub(crate) async fn all_committed(partition: &Partition) -> Result<(), Rejection> {
+pub(crate) async fn wait_until_committed(partition: &Partition) -> Result<(), Rejection> {
     let end = partition.log().accepted_end();
     loop {
         let changed = partition.log().changed();
@@ -181,8 +182,8 @@ pub(crate) async fn all_committed(partition: &Partition) -> Result<(), Rejection
 
 /// Deletes the records before a committed checkpoint.
 pub(crate) async fn advance_log_start(partition: Rc<Partition>, start: Offset) {
-    let moved = partition.set_log_start(start).await;
-    if let Err(error) = moved {
+    let result = partition.set_log_start(start).await;
+    if let Err(error) = result {
         // The next checkpoint tries again.
         millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset to a checkpoint");
     }
@@ -200,7 +201,7 @@ pub(crate) async fn append(
         memory: None,
         reception: Reception::default(),
         received_at: now,
-        turn: now,
+        dequeued_at: now,
         growth,
         completion: Rc::clone(&completion) as Rc<dyn Settle>,
         slot: LaneSlot(0),

@@ -45,7 +45,7 @@ fn faults() -> MutexGuard<'static, Vec<Fault>> {
 
 /// Activates a fault, replacing any for the same request type and topic. Returns `false` if too
 /// many faults are active.
-pub fn plant(fault: Fault) -> bool {
+pub fn inject(fault: Fault) -> bool {
     let mut active = faults();
     active.retain(|existing| (existing.request, &existing.topic) != (fault.request, &fault.topic));
     if fault.count > 0 {

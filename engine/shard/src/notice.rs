@@ -32,7 +32,7 @@ impl Notify {
     /// Resolves at the first [`Notify::notify`] after this call.
     pub fn notified(&self) -> Notified<'_> {
         Notified {
-            notice: self,
+            notify: self,
             seen_generation: self.generation.get(),
             slot: None,
         }
@@ -58,7 +58,7 @@ impl Notify {
 
 /// See [`Notify::notified`].
 pub struct Notified<'a> {
-    notice: &'a Notify,
+    notify: &'a Notify,
     seen_generation: u64,
     slot: Option<usize>,
 }
@@ -68,12 +68,12 @@ impl Future for Notified<'_> {
 
     #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let (notice, waker) = (self.notice, cx.waker());
-        if notice.generation.get() != self.seen_generation {
+        let (notify, waker) = (self.notify, cx.waker());
+        if notify.generation.get() != self.seen_generation {
             return Poll::Ready(());
         }
-        if self.slot.is_none_or(|slot| !notice.is_parked(slot, waker)) {
-            self.slot = Some(notice.park(self.slot, waker));
+        if self.slot.is_none_or(|slot| !notify.is_parked(slot, waker)) {
+            self.slot = Some(notify.park(self.slot, waker));
         }
         Poll::Pending
     }
@@ -82,7 +82,7 @@ impl Future for Notified<'_> {
 impl Drop for Notified<'_> {
     fn drop(&mut self) {
         if let Some(slot) = self.slot {
-            self.notice.waiters.borrow_mut().remove(slot);
+            self.notify.waiters.borrow_mut().remove(slot);
         }
     }
 }
@@ -90,30 +90,30 @@ impl Drop for Notified<'_> {
 /// A one-time event with a value, such as the reason a partition or session ended.
 pub struct Signal<T> {
     value: Cell<Option<T>>,
-    notice: Notify,
+    notify: Notify,
 }
 
 impl<T> Default for Signal<T> {
     fn default() -> Self {
         Self {
             value: Cell::new(None),
-            notice: Notify::default(),
+            notify: Notify::default(),
         }
     }
 }
 
 impl<T> Signal<T> {
     /// Returns a handle that can wait for the signal but not raise it.
-    pub fn awaited(&self) -> Awaited<'_, T> {
-        Awaited(self)
+    pub fn waiter(&self) -> SignalWaiter<'_, T> {
+        SignalWaiter(self)
     }
 }
 
-/// A wait-only handle, returned by [`Signal::awaited`].
+/// A wait-only handle, returned by [`Signal::waiter`].
 #[derive(Clone, Copy)]
-pub struct Awaited<'a, T>(&'a Signal<T>);
+pub struct SignalWaiter<'a, T>(&'a Signal<T>);
 
-impl<T: Copy> Awaited<'_, T> {
+impl<T: Copy> SignalWaiter<'_, T> {
     /// Returns the value if the signal has been raised.
     pub fn raised(self) -> Option<T> {
         self.0.raised()
@@ -130,7 +130,7 @@ impl<T: Copy> Signal<T> {
     pub fn raise(&self, value: T) {
         if self.value.get().is_none() {
             self.value.set(Some(value));
-            self.notice.notify();
+            self.notify.notify();
         }
     }
 
@@ -142,7 +142,7 @@ impl<T: Copy> Signal<T> {
     /// Waits until the signal is raised and returns its value.
     pub async fn wait(&self) -> T {
         if self.value.get().is_none() {
-            self.notice.notified().await;
+            self.notify.notified().await;
         }
         self.value.get().expect("only raising a signal notifies")
     }
@@ -154,25 +154,25 @@ mod tests {
     use futures_lite::future::{block_on, or, poll_once, ready};
 
     #[test]
-    fn a_notice_wakes_earlier_waiters() {
-        let notice = Notify::default();
-        let mut waiting = std::pin::pin!(notice.notified());
+    fn a_notification_wakes_earlier_waiters() {
+        let notify = Notify::default();
+        let mut waiting = std::pin::pin!(notify.notified());
         assert!(block_on(poll_once(&mut waiting)).is_none());
-        notice.notify();
+        notify.notify();
         assert!(block_on(poll_once(&mut waiting)).is_some());
         assert!(
-            block_on(poll_once(notice.notified())).is_none(),
+            block_on(poll_once(notify.notified())).is_none(),
             "a new waiter ignores earlier notifications"
         );
     }
 
     #[test]
     fn a_cancelled_waiter_frees_its_slot() {
-        let notice = Notify::default();
+        let notify = Notify::default();
         for _ in 0..1_000 {
-            block_on(or(notice.notified(), ready(())));
+            block_on(or(notify.notified(), ready(())));
         }
-        assert!(notice.waiters.borrow().len() <= 1);
+        assert!(notify.waiters.borrow().len() <= 1);
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl<K: Ord> RejectedSequences<K> {
     }
 
     /// Records a rejected batch if the error is retriable.
-    pub fn note(&self, partition: K, stamp: ProducerStamp, code: ErrorCode) {
+    pub fn record(&self, partition: K, stamp: ProducerStamp, code: ErrorCode) {
         if !code.is_retriable() {
             return;
         }
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn batches_after_a_rejected_batch_are_rejected_until_it_is_retried() {
         let rejected_sequences = RejectedSequences::default();
-        rejected_sequences.note("p", stamp(0, 10), CODE);
+        rejected_sequences.record("p", stamp(0, 10), CODE);
         assert_eq!(
             rejected_sequences.rejects("p", stamp(0, 20), false),
             Some(CODE)
@@ -214,13 +214,13 @@ mod tests {
     #[test]
     fn the_earliest_rejected_sequence_takes_precedence() {
         let rejected_sequences = RejectedSequences::default();
-        rejected_sequences.note((), stamp(0, i32::MAX), CODE);
-        rejected_sequences.note((), stamp(0, 9), ErrorCode::NotLeaderOrFollower);
+        rejected_sequences.record((), stamp(0, i32::MAX), CODE);
+        rejected_sequences.record((), stamp(0, 9), ErrorCode::NotLeaderOrFollower);
         assert_eq!(
             rejected_sequences.rejects((), stamp(0, 9), false),
             Some(CODE)
         );
-        rejected_sequences.note((), stamp(0, i32::MAX - 9), CODE);
+        rejected_sequences.record((), stamp(0, i32::MAX - 9), CODE);
         assert_eq!(
             rejected_sequences.rejects((), stamp(0, i32::MAX), false),
             Some(CODE)
@@ -230,9 +230,9 @@ mod tests {
     #[test]
     fn batches_from_earlier_connections_do_not_end_the_rejections() {
         let rejected_sequences = RejectedSequences::default();
-        rejected_sequences.note((), stamp(0, 0), CODE);
+        rejected_sequences.record((), stamp(0, 0), CODE);
         assert_eq!(rejected_sequences.rejects((), stamp(0, 0), false), None);
-        rejected_sequences.note((), stamp(0, 0), CODE);
+        rejected_sequences.record((), stamp(0, 0), CODE);
         set_rejection_time(&rejected_sequences, Instant::now() + EXPIRES_AFTER);
         for sequence in (0..100).flat_map(|_| 1..5) {
             let code = rejected_sequences.rejects((), stamp(0, sequence), false);
@@ -246,7 +246,7 @@ mod tests {
         // The length of the outage does not prolong the rejections.
         for _ in 0..100 {
             assert_eq!(rejected_sequences.rejects((), stamp(0, 0), false), None);
-            rejected_sequences.note((), stamp(0, 0), CODE);
+            rejected_sequences.record((), stamp(0, 0), CODE);
         }
         let before = Instant::now().checked_sub(MIN_WAIT);
         set_rejection_time(
@@ -254,14 +254,14 @@ mod tests {
             before.expect("the clock's origin is early enough"),
         );
         for sequence in 1..=16 {
-            rejected_sequences.note((), stamp(0, sequence + 1), CODE);
+            rejected_sequences.record((), stamp(0, sequence + 1), CODE);
             assert_eq!(
                 rejected_sequences.rejects((), stamp(0, sequence), false),
                 Some(CODE)
             );
         }
         assert_eq!(rejected_sequences.rejects((), stamp(0, 17), false), None);
-        rejected_sequences.note((), stamp(0, 18), CODE);
+        rejected_sequences.record((), stamp(0, 18), CODE);
         assert_eq!(rejected_sequences.rejects((), stamp(1, 0), false), None);
         assert!(rejected_sequences.is_empty());
     }
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn an_in_sequence_batch_clears_the_rejection() {
         let rejected_sequences = RejectedSequences::default();
-        rejected_sequences.note((), stamp(0, 3), CODE);
+        rejected_sequences.record((), stamp(0, 3), CODE);
         rejected_sequences.forget_committed((), stamp(0, 2), |_| false);
         assert_eq!(rejected_sequences.rejects((), stamp(0, 2), true), None);
         assert!(!rejected_sequences.is_empty());
@@ -282,10 +282,10 @@ mod tests {
     fn a_rejected_batch_stays_first_when_the_log_truncates_it() {
         let rejected_sequences = RejectedSequences::default();
         // A former leader still has batches 0 and 1 in its log.
-        rejected_sequences.note((), stamp(0, 0), CODE);
+        rejected_sequences.record((), stamp(0, 0), CODE);
         rejected_sequences.forget_committed((), stamp(0, 2), |first| first == Sequence(0));
         assert_eq!(rejected_sequences.rejects((), stamp(0, 2), true), None);
-        rejected_sequences.note((), stamp(0, 2), CODE);
+        rejected_sequences.record((), stamp(0, 2), CODE);
         // It truncates them and becomes the leader again.
         for sequence in [1, 2] {
             let code = rejected_sequences.rejects((), stamp(0, sequence), false);
@@ -298,14 +298,14 @@ mod tests {
     #[test]
     fn a_permanent_rejection_does_not_block_later_batches() {
         let rejected_sequences = RejectedSequences::default();
-        rejected_sequences.note((), stamp(0, 0), ErrorCode::MessageTooLarge);
+        rejected_sequences.record((), stamp(0, 0), ErrorCode::MessageTooLarge);
         assert!(rejected_sequences.is_empty());
     }
 
     #[test]
     fn a_producer_that_does_not_retry_expires() {
         let rejected_sequences = RejectedSequences::default();
-        rejected_sequences.note((), stamp(0, 0), CODE);
+        rejected_sequences.record((), stamp(0, 0), CODE);
         assert!(!rejected_sequences.is_empty());
         let before = Instant::now().checked_sub(EXPIRES_AFTER);
         let before = before.expect("the clock's origin is early enough");
@@ -318,7 +318,7 @@ mod tests {
     fn the_number_of_producers_is_bounded() {
         let rejected_sequences = RejectedSequences::default();
         for partition in 0..=MAX_PRODUCERS {
-            rejected_sequences.note(partition, stamp(0, 0), CODE);
+            rejected_sequences.record(partition, stamp(0, 0), CODE);
         }
         assert!(rejected_sequences.rejected.borrow().len() <= MAX_PRODUCERS);
     }

@@ -117,11 +117,11 @@ impl StallWatches {
         let live = watches.iter().filter_map(Weak::upgrade);
         let slow: Vec<Rc<Watch>> = live.filter(|watch| watch.is_slow(now)).collect();
         drop(watches);
-        let (of_budget, unbudgeted): (Vec<_>, Vec<_>) = slow
+        let (budgeted, unbudgeted): (Vec<_>, Vec<_>) = slow
             .into_iter()
             .partition(|watch| matches!(watch.memory.get(), HeldMemory::Budget(_)));
         if memory.is_awaited {
-            terminate_over_limit(memory.budget / SLOW_SHARE, of_budget);
+            terminate_over_limit(memory.budget / SLOW_SHARE, budgeted);
         }
         let responses = memory.awaited_responses;
         let allowed = responses.map_or(memory.budget, |budget| budget / SLOW_SHARE);
@@ -164,12 +164,12 @@ impl Watch {
     }
 
     /// Sets the memory that the transfer holds.
-    pub fn holds(&self, memory: HeldMemory) {
+    pub fn set_memory(&self, memory: HeldMemory) {
         self.memory.set(memory);
     }
 
     /// Records that `bytes` were received from or sent to the client.
-    pub fn moved(&self, bytes: usize) {
+    pub fn record_transferred(&self, bytes: usize) {
         let moved = self.transferred.get().saturating_add(bytes);
         self.transferred.set(moved);
         if moved >= PROGRESS_BYTES && self.since.get().is_some() {
@@ -178,7 +178,7 @@ impl Watch {
     }
 
     /// Marks the transfer as complete.
-    pub fn done(&self) {
+    pub fn finish(&self) {
         self.memory.set(HeldMemory::Unbudgeted(0));
         if self.since.take().is_some() {
             self.registry
@@ -200,7 +200,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.done();
+        self.finish();
     }
 }
 
@@ -232,7 +232,7 @@ mod tests {
         memory.map(|memory| {
             let watch = watches.watch();
             watch.begin(now);
-            watch.holds(memory);
+            watch.set_memory(memory);
             watch
         })
     }
@@ -271,9 +271,9 @@ mod tests {
         let long_ago = start.checked_sub(PROGRESS_TIMEOUT).unwrap_or(start);
         let memory = [HeldMemory::Budget(4 << 20), HeldMemory::Budget(4 << 20)];
         let [moving, done] = clients(&watches, long_ago, memory);
-        moving.moved(PROGRESS_BYTES / 2);
-        moving.moved(PROGRESS_BYTES / 2);
-        done.done();
+        moving.record_transferred(PROGRESS_BYTES / 2);
+        moving.record_transferred(PROGRESS_BYTES / 2);
+        done.finish();
         watches.sweep(start, AWAITED);
         assert!(!has_ended(&moving) && !has_ended(&done));
     }

@@ -55,7 +55,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(10);
 /// If a broker in a cluster is silent this long while a response is due, the client asks another
 /// broker for the current leader. This is several times the latency of a durable write, and short
 /// compared with a leader election.
-pub(crate) const SILENCE: Duration = Duration::from_millis(400);
+pub(crate) const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Number of attempts when the broker does not know the topic. A new leader learns of the topic
 /// within milliseconds, and a deleted topic should be reported promptly.
@@ -71,9 +71,9 @@ impl Client {
     /// sent first. This takes at most [`ConnectOptions::request_timeout`].
     pub async fn close(self) {
         let shared = self.shared();
-        let bound = shared.options.request_timeout;
+        let timeout = shared.options.request_timeout;
         let delivered = shared.outstanding.wait_for_delivery();
-        if shared.runtime.timeout(bound, delivered).await.is_none() {
+        if shared.runtime.timeout(timeout, delivered).await.is_none() {
             tracing::warn!("the client was closed before all records were sent");
         }
         let links = self.links.all();
@@ -217,7 +217,9 @@ impl Client {
         match self.request(request).await? {
             Response::Metadata(metadata) => {
                 let responder_addr = self.links.last_responder().addr();
-                self.shared().learn(&metadata, responder_addr).await;
+                self.shared()
+                    .merge_metadata(&metadata, responder_addr)
+                    .await;
                 Ok(metadata)
             }
             other => Err(control::unexpected(other)),
@@ -329,7 +331,7 @@ impl Client {
         broker: BrokerId,
         request: &Request,
     ) -> Result<Response, ClientError> {
-        let serving = self.shared().directory().serving();
+        let serving = self.shared().metadata_cache().serving();
         let Some((_, addr)) = serving.into_iter().find(|(id, _)| *id == broker) else {
             let message = format!("broker {broker} is not available");
             return Err(ClientError::rejected(
@@ -454,8 +456,8 @@ impl Client {
         let ClientError::Broker { code, message } = error else {
             return error;
         };
-        let directory = self.shared().directory();
-        let message = match directory.name(log.topic) {
+        let cache = self.shared().metadata_cache();
+        let message = match cache.name(log.topic) {
             Some(name) if code == ErrorCode::UnknownTopicId => {
                 format!("topic {name} was deleted or recreated")
             }
@@ -472,7 +474,7 @@ impl Client {
 
     /// Returns the link to this broker's shard for a partition, even if the leader has changed.
     pub(crate) fn link_at(&self, broker: BrokerId, log: LogId) -> Arc<Link> {
-        let address = self.shared().directory().address_at(broker, log);
+        let address = self.shared().metadata_cache().address_at(broker, log);
         address.map_or_else(|| self.link(log), |address| self.links.at(address))
     }
 
@@ -480,9 +482,9 @@ impl Client {
     /// another rack.
     pub(crate) async fn replica_in(&self, log: LogId, rack: &str) -> Option<Arc<Link>> {
         let (rack_brokers, name) = {
-            let directory = self.shared().directory();
-            let name = directory.name(log.topic)?.to_owned();
-            (directory.in_rack(rack), name)
+            let cache = self.shared().metadata_cache();
+            let name = cache.name(log.topic)?.to_owned();
+            (cache.in_rack(rack), name)
         };
         if rack_brokers.is_empty() {
             return None;
@@ -505,7 +507,7 @@ impl Client {
         let chosen = partition.checked_rem(replicas.len())?;
         let address = self
             .shared()
-            .directory()
+            .metadata_cache()
             .address_at(replicas[chosen], log)?;
         Some(self.links.at(address))
     }
@@ -531,7 +533,7 @@ impl Client {
 
     /// Returns whether more than one serving broker is known.
     pub(crate) fn has_other_brokers(&self) -> bool {
-        self.shared().directory().has_other_brokers()
+        self.shared().metadata_cache().has_other_brokers()
     }
 
     /// Polls the metadata and resolves when `link` no longer leads to the partition's leader. Never
@@ -551,7 +553,7 @@ impl Client {
             return std::future::pending().await;
         }
         loop {
-            self.shared().runtime.sleep(SILENCE).await;
+            self.shared().runtime.sleep(LEADER_CHECK_INTERVAL).await;
             lookup().await;
             if !Arc::ptr_eq(&self.link(log), link) {
                 return;
@@ -599,15 +601,15 @@ impl Client {
     /// its epoch changed.
     pub(crate) async fn request_leader(&self, log: LogId) -> Result<bool, ClientError> {
         let (cached, name) = {
-            let directory = self.shared().directory();
-            let name = directory.name(log.topic).map(str::to_owned);
-            (directory.leader(log), name)
+            let cache = self.shared().metadata_cache();
+            let name = cache.name(log.topic).map(str::to_owned);
+            (cache.leader(log), name)
         };
         let client = self.without_retries();
         match &name {
             Some(name) => client.metadata(Some(&[name])).await?,
             None => client.metadata(None).await?,
         };
-        Ok(self.shared().directory().leader(log) != cached)
+        Ok(self.shared().metadata_cache().leader(log) != cached)
     }
 }

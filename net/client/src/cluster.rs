@@ -86,12 +86,12 @@ impl Client {
     /// ```no_run
     /// use millrace_client::{BrokerId, Client, ClientError, LogId, PartitionId, TopicDescription};
     ///
-    /// /// Moves what another broker leads to `to`.
+    /// /// Moves the partitions that other brokers lead to `to`.
     /// async fn gather(client: &Client, topic: &str, to: BrokerId) -> Result<(), ClientError> {
     ///     let id = client.topic(topic).await?.id;
     ///     let described: TopicDescription = client.describe_topic(topic).await?;
-    ///     for (partition, held) in (0..).zip(&described.partitions) {
-    ///         if held.leader.broker != Some(to) {
+    ///     for (partition, state) in (0..).zip(&described.partitions) {
+    ///         if state.leader.broker != Some(to) {
     ///             let log = LogId { topic: id, partition: PartitionId(partition) };
     ///             client.reassign(log, Some(vec![to])).await?;
     ///         }

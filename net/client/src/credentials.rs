@@ -16,7 +16,7 @@ const USER_VARIABLE: &str = "MILLRACE_USER";
 const PASSWORD_VARIABLE: &str = "MILLRACE_PASSWORD";
 
 /// Permission bits for group and others.
-const OTHERS: u32 = 0o077;
+const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
 /// A user name and password. The password is never formatted and never leaves the process; the
 /// broker receives only a proof.
@@ -44,7 +44,7 @@ impl Credentials {
         let file = file.as_ref();
         let reject = |reason: String| options_error(format!("{}: {reason}", file.display()));
         let metadata = fs::metadata(file).map_err(|error| reject(error.to_string()))?;
-        if metadata.permissions().mode() & OTHERS != 0 {
+        if metadata.permissions().mode() & GROUP_AND_OTHER_BITS != 0 {
             let reason = "other users can read or write the file; restrict it with `chmod 600`";
             return Err(reject(reason.to_owned()));
         }

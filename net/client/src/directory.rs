@@ -16,7 +16,7 @@ use crate::hosts::Hosts;
 
 /// The cached brokers, partition leaders and topic names.
 #[derive(Debug, Default)]
-pub(crate) struct Directory {
+pub(crate) struct MetadataCache {
     brokers: HashMap<BrokerId, BrokerEntry>,
     leaders: HashMap<LogId, PartitionLeader>,
     names: HashMap<TopicId, String>,
@@ -30,7 +30,7 @@ struct BrokerEntry {
     /// The advertised host name.
     host: Option<String>,
     shards: ShardCount,
-    serves: bool,
+    is_serving: bool,
     rack: Option<String>,
 }
 
@@ -42,9 +42,9 @@ pub(crate) struct ShardAddress {
     pub(crate) shard: ShardId,
 }
 
-impl Directory {
+impl MetadataCache {
     /// Merges a metadata response from the broker at `responder_addr`.
-    pub(crate) fn learn(&mut self, metadata: &Metadata, responder_addr: SocketAddr, hosts: &Hosts) {
+    pub(crate) fn merge(&mut self, metadata: &Metadata, responder_addr: SocketAddr, hosts: &Hosts) {
         for broker in &metadata.brokers {
             let address = broker
                 .address
@@ -57,8 +57,8 @@ impl Directory {
             let entry = BrokerEntry {
                 addr,
                 host: broker.address.as_ref().map(|(host, _)| host.clone()),
-                shards: count(broker.shards),
-                serves: broker.serves,
+                shards: shard_count(broker.shards),
+                is_serving: broker.serves,
                 rack: broker.rack.clone(),
             };
             self.brokers.insert(broker.id, entry);
@@ -68,8 +68,8 @@ impl Directory {
         let entry = BrokerEntry {
             addr: responder_addr,
             host,
-            shards: count(metadata.shards),
-            serves: true,
+            shards: shard_count(metadata.shards),
+            is_serving: true,
             rack,
         };
         self.brokers.insert(metadata.broker, entry);
@@ -126,7 +126,11 @@ impl Directory {
 
     /// Returns whether more than one broker is serving. Called often, so it does not allocate.
     pub(crate) fn has_other_brokers(&self) -> bool {
-        self.brokers.values().filter(|entry| entry.serves).count() > 1
+        self.brokers
+            .values()
+            .filter(|entry| entry.is_serving)
+            .count()
+            > 1
     }
 
     /// Returns whether several brokers are known, even if some of them are fenced.
@@ -136,7 +140,7 @@ impl Directory {
 
     /// Returns the serving brokers and their addresses.
     pub(crate) fn serving(&self) -> Vec<(BrokerId, SocketAddr)> {
-        let serving = self.brokers.iter().filter(|(_, entry)| entry.serves);
+        let serving = self.brokers.iter().filter(|(_, entry)| entry.is_serving);
         let mut serving: Vec<_> = serving.map(|(id, entry)| (*id, entry.addr)).collect();
         serving.sort_unstable();
         serving
@@ -150,7 +154,8 @@ impl Directory {
 
     /// Returns the serving brokers in a rack.
     pub(crate) fn in_rack(&self, rack: &str) -> Vec<BrokerId> {
-        let is_in_rack = |entry: &BrokerEntry| entry.serves && entry.rack.as_deref() == Some(rack);
+        let is_in_rack =
+            |entry: &BrokerEntry| entry.is_serving && entry.rack.as_deref() == Some(rack);
         let rack_brokers = self.brokers.iter().filter(|(_, entry)| is_in_rack(entry));
         rack_brokers.map(|(id, _)| *id).collect()
     }
@@ -168,7 +173,7 @@ impl Directory {
     }
 }
 
-fn count(shards: u8) -> ShardCount {
+fn shard_count(shards: u8) -> ShardCount {
     ShardCount::new(shards.max(1)).unwrap_or(ShardCount::MIN)
 }
 
@@ -225,52 +230,46 @@ mod tests {
 
     #[test]
     fn the_contacted_broker_keeps_its_address_and_others_use_advertised_ones() {
-        let mut directory = Directory::default();
-        directory.learn(
+        let mut cache = MetadataCache::default();
+        cache.merge(
             &metadata(&[leader(Some(1), 1), leader(Some(2), 1)]),
             responder_addr(),
             &Hosts::default(),
         );
-        assert_eq!(
-            directory.leader_address(log(0)).unwrap().addr,
-            responder_addr()
-        );
-        let other = directory.leader_address(log(1)).unwrap();
+        assert_eq!(cache.leader_address(log(0)).unwrap().addr, responder_addr());
+        let other = cache.leader_address(log(1)).unwrap();
         assert_eq!(other.addr, SocketAddr::from(([127, 0, 0, 1], 2)));
         assert_eq!(other.shard, log(1).shard(ShardCount::new(2).unwrap()));
-        let serving: Vec<_> = directory.serving().iter().map(|(id, _)| id.0).collect();
+        let serving: Vec<_> = cache.serving().iter().map(|(id, _)| id.0).collect();
         assert_eq!(serving, [1, 2]);
         assert_eq!(
-            directory.in_rack("far"),
+            cache.in_rack("far"),
             [BrokerId(2)],
             "broker 3 is not serving"
         );
-        assert!(directory.in_rack("near").is_empty());
+        assert!(cache.in_rack("near").is_empty());
     }
 
     #[test]
     fn older_metadata_is_ignored() {
-        let mut directory = Directory::default();
-        directory.learn(
+        let mut cache = MetadataCache::default();
+        cache.merge(
             &metadata(&[leader(Some(2), 5)]),
             responder_addr(),
             &Hosts::default(),
         );
-        directory.learn(
+        cache.merge(
             &metadata(&[leader(Some(1), 4)]),
             responder_addr(),
             &Hosts::default(),
         );
-        assert_eq!(
-            directory.leader_address(log(0)).unwrap().broker,
-            BrokerId(2)
-        );
-        directory.learn(
+        assert_eq!(cache.leader_address(log(0)).unwrap().broker, BrokerId(2));
+        cache.merge(
             &metadata(&[leader(None, 6)]),
             responder_addr(),
             &Hosts::default(),
         );
-        assert_eq!(directory.leader_address(log(0)), None);
-        assert_eq!(directory.leader(log(0)), Some((None, LeaderEpoch(6))));
+        assert_eq!(cache.leader_address(log(0)), None);
+        assert_eq!(cache.leader(log(0)), Some((None, LeaderEpoch(6))));
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct Hosts {
 #[derive(Clone, Debug)]
 struct Name {
     /// The start of the latest lookup.
-    started: Instant,
+    started_at: Instant,
     /// The last known addresses, or `None` during the first lookup. The thread drops the sender when
     /// it ends.
     addresses: watch::Receiver<Option<Vec<SocketAddr>>>,
@@ -56,7 +56,7 @@ impl Hosts {
     /// Looks up the names of all brokers except the responding one, concurrently.
     pub(crate) async fn refresh(&self, metadata: &Metadata, runtime: &Runtime) {
         for (mut name, wait) in self.start_lookups(metadata, runtime.now()) {
-            let remaining = (name.started + wait).saturating_duration_since(runtime.now());
+            let remaining = (name.started_at + wait).saturating_duration_since(runtime.now());
             if name.is_running() && !remaining.is_zero() {
                 let ended = async { while name.addresses.changed().await.is_ok() {} };
                 runtime.timeout(remaining, ended).await;
@@ -99,7 +99,7 @@ impl Hosts {
                 continue;
             };
             let name = match names.remove(host) {
-                Some(name) if name.is_running() || now < name.started + REFRESH_INTERVAL => name,
+                Some(name) if name.is_running() || now < name.started_at + REFRESH_INTERVAL => name,
                 before => {
                     let cached = before.and_then(|it| it.addresses.borrow().clone());
                     self.start_lookup(host.clone(), cached, now)
@@ -119,7 +119,7 @@ impl Hosts {
         &self,
         host: String,
         cached: Option<Vec<SocketAddr>>,
-        started: Instant,
+        started_at: Instant,
     ) -> Name {
         let (sender, addresses) = watch::channel(cached);
         let lookup = self.lookup;
@@ -136,7 +136,10 @@ impl Hosts {
         if let Err(error) = thread.spawn(work) {
             tracing::warn!(%error, "cannot start a thread to resolve the host name of a broker");
         }
-        Name { started, addresses }
+        Name {
+            started_at,
+            addresses,
+        }
     }
 
     fn names(&self) -> MutexGuard<'_, HashMap<String, Name>> {

@@ -68,12 +68,12 @@ impl KnownBrokers {
     pub fn forget(&self, brokers: &[String]) -> Result<usize, ClientError> {
         let mut forgotten = 0;
         update(&self.0, |content| {
-            let is_one = |line: &str| {
+            let should_remove = |line: &str| {
                 let broker = line.split_whitespace().next();
                 broker.is_some_and(|broker| brokers.iter().any(|candidate| candidate == broker))
             };
-            forgotten = content.lines().filter(|line| is_one(line)).count();
-            let retained = content.lines().filter(|line| !is_one(line));
+            forgotten = content.lines().filter(|line| should_remove(line)).count();
+            let retained = content.lines().filter(|line| !should_remove(line));
             (forgotten > 0).then(|| retained.flat_map(|line| [line, "\n"]).collect())
         })?;
         Ok(forgotten)

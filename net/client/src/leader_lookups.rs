@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use millrace_model::{LogId, TopicId};
 
-use crate::client::SILENCE;
+use crate::client::LEADER_CHECK_INTERVAL;
 use crate::{Client, ClientError};
 
 /// The last lookup of each topic. A topic's lock is held during its next lookup.
@@ -20,8 +20,8 @@ type LastLookup = tokio::sync::Mutex<Option<Lookup>>;
 
 #[derive(Debug)]
 struct Lookup {
-    started: Instant,
-    ended: Instant,
+    started_at: Instant,
+    ended_at: Instant,
     result: Result<(), ClientError>,
 }
 
@@ -31,10 +31,11 @@ impl Client {
     /// Refreshes a partition's leader after a rejection or a timeout. Returns whether the leader or
     /// its epoch changed.
     pub(crate) async fn find_leader(&self, log: LogId) -> Result<bool, ClientError> {
-        let cached = self.shared().directory().leader(log);
+        let cached = self.shared().metadata_cache().leader(log);
         let now = self.shared().runtime.now();
-        self.look_up_unless(log, |last| last.started >= now).await?;
-        Ok(self.shared().directory().leader(log) != cached)
+        self.look_up_unless(log, |last| last.started_at >= now)
+            .await?;
+        Ok(self.shared().metadata_cache().leader(log) != cached)
     }
 
     /// Refreshes the leader of a partition whose broker is silent, unless that was just done. A
@@ -42,7 +43,7 @@ impl Client {
     pub(crate) async fn check_leader(&self, log: LogId) {
         let now = self.shared().runtime.now();
         let _ = self
-            .look_up_unless(log, |last| last.ended + SILENCE / 2 > now)
+            .look_up_unless(log, |last| last.ended_at + LEADER_CHECK_INTERVAL / 2 > now)
             .await;
     }
 
@@ -56,12 +57,12 @@ impl Client {
         if let Some(last) = last.as_ref().filter(|last| is_recent(last)) {
             return last.result.clone();
         }
-        let started = self.shared().runtime.now();
+        let started_at = self.shared().runtime.now();
         let result = self.request_leader(log).await.map(drop);
-        let ended = self.shared().runtime.now();
+        let ended_at = self.shared().runtime.now();
         last.insert(Lookup {
-            started,
-            ended,
+            started_at,
+            ended_at,
             result,
         })
         .result

@@ -13,7 +13,7 @@
 //!
 //! let producer = client.producer(ProducerOptions::new("greetings")).await?;
 //! let delivery = producer.send(ProducerRecord::new("hello").with_key("world")).await?;
-//! // Many may be on their way at once; `deliver` sends one and waits.
+//! // Many may be in flight at once; `deliver` sends one and waits.
 //! let stored = delivery.await?;
 //! println!("partition {} offset {:?}", stored.partition, stored.offset);
 //! producer.close().await;

@@ -11,7 +11,7 @@ use millrace_wire::{Request, Response};
 use tokio::sync::Mutex;
 
 use crate::bootstrap::Bootstrap;
-use crate::directory::{Directory, ShardAddress};
+use crate::directory::{MetadataCache, ShardAddress};
 use crate::hosts::Hosts;
 use crate::leader_lookups::LeaderLookups;
 use crate::login::{self, KeyCache};
@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     pub(crate) outstanding: Outstanding,
     pub(crate) login_keys: KeyCache,
     pub(crate) leader_lookups: LeaderLookups,
-    directory: std::sync::Mutex<Directory>,
+    metadata_cache: std::sync::Mutex<MetadataCache>,
     hosts: Hosts,
 }
 
@@ -49,32 +49,34 @@ impl Shared {
             outstanding: Outstanding::default(),
             login_keys: KeyCache::default(),
             leader_lookups: LeaderLookups::default(),
-            directory: std::sync::Mutex::default(),
+            metadata_cache: std::sync::Mutex::default(),
             hosts: Hosts::default(),
         }
     }
 
     /// Resolves the host names in a metadata response from the broker at `responder_addr`, and merges the
     /// response into the cache.
-    pub(crate) async fn learn(
+    pub(crate) async fn merge_metadata(
         &self,
         metadata: &millrace_wire::Metadata,
         responder_addr: SocketAddr,
     ) {
         self.hosts.refresh(metadata, &self.runtime).await;
-        self.directory()
-            .learn(metadata, responder_addr, &self.hosts);
+        self.metadata_cache()
+            .merge(metadata, responder_addr, &self.hosts);
     }
 
     /// Returns the host names that a certificate for this address may have.
     fn hosts(&self, addr: SocketAddr) -> Vec<String> {
-        let typed = self.bootstrap.iter().map(|broker| broker.host.clone());
-        typed.chain(self.directory().host(addr)).collect()
+        let bootstrap_hosts = self.bootstrap.iter().map(|broker| broker.host.clone());
+        bootstrap_hosts
+            .chain(self.metadata_cache().host(addr))
+            .collect()
     }
 
     /// Locks the metadata cache.
-    pub(crate) fn directory(&self) -> MutexGuard<'_, Directory> {
-        self.directory
+    pub(crate) fn metadata_cache(&self) -> MutexGuard<'_, MetadataCache> {
+        self.metadata_cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -112,8 +114,8 @@ impl Deref for Remote {
 pub async fn bare_connection(options: ConnectOptions) -> Result<quinn::Connection, ClientError> {
     let addr = options.broker;
     let link = Link::new(Arc::new(Shared::new(options, Vec::new())), addr);
-    let (endpoint, rejections) = link.new_endpoint()?;
-    link.handshake(&endpoint, &rejections).await
+    let (endpoint, unreachable) = link.new_endpoint()?;
+    link.handshake(&endpoint, &unreachable).await
 }
 
 /// A connection to a specific shard, or to whichever shard accepts it.
@@ -235,8 +237,8 @@ impl Link {
     }
 
     async fn connect(&self) -> Result<(quinn::Connection, Watch), ClientError> {
-        let (endpoint, rejections) = self.new_endpoint()?;
-        let connection = self.handshake(&endpoint, &rejections).await?;
+        let (endpoint, unreachable) = self.new_endpoint()?;
+        let connection = self.handshake(&endpoint, &unreachable).await?;
         if let Some(credentials) = &self.remote.options.credentials {
             login::log_in(&self.remote, &connection, credentials).await?;
         }
@@ -244,7 +246,7 @@ impl Link {
             self.send_client_id(&connection, client_id).await?;
         }
         self.fetch_broker_info(&connection).await?;
-        let watch = self.watch(&connection, endpoint, &rejections)?;
+        let watch = self.watch(&connection, endpoint, &unreachable)?;
         Ok((connection, watch))
     }
 
@@ -252,14 +254,14 @@ impl Link {
     async fn handshake(
         &self,
         endpoint: &quinn::Endpoint,
-        rejections: &UnreachableSender,
+        unreachable: &UnreachableSender,
     ) -> Result<quinn::Connection, ClientError> {
         let (options, broker) = (&self.remote.options, self.addr());
         let hosts = self.remote.hosts(broker);
         let check = CertificateCheck::new(&options.trust, broker, hosts)?;
         let failed = |reason: String| ClientError::Connect { broker, reason };
         let name = broker.ip().to_string();
-        let mut rejected = rejections.subscribe();
+        let mut port_closed = unreachable.subscribe();
         let connecting = endpoint
             .connect_with(self.client_config(&check), broker, &name)
             .map_err(|error| failed(error.to_string()))?;
@@ -268,7 +270,7 @@ impl Link {
             .runtime
             .timeout(
                 options.connect_timeout,
-                race(connecting, rejected.notified()),
+                race(connecting, port_closed.notified()),
             )
             .await;
         let connection = match result {
@@ -326,7 +328,7 @@ impl Link {
                     let broker = self.addr();
                     return Err(ClientError::Connect { broker, reason });
                 }
-                self.remote.learn(&metadata, self.addr()).await;
+                self.remote.merge_metadata(&metadata, self.addr()).await;
                 tracing::debug!(%broker, wanted = %target_shard, landed = %connected_shard, "connected");
                 Ok(())
             }
@@ -346,10 +348,10 @@ impl Link {
         if endpoints.is_closed {
             return Err(failed("the client is closed".to_owned()));
         }
-        let (endpoint, rejections) = transport::endpoint(broker, &self.remote.runtime)
+        let (endpoint, unreachable) = transport::endpoint(broker, &self.remote.runtime)
             .map_err(|error| failed(format!("cannot open a UDP socket: {error}")))?;
         endpoints.last = Some(endpoint.clone());
-        Ok((endpoint, rejections))
+        Ok((endpoint, unreachable))
     }
 
     fn endpoints(&self) -> MutexGuard<'_, Endpoints> {
@@ -363,7 +365,7 @@ impl Link {
         &self,
         connection: &quinn::Connection,
         endpoint: quinn::Endpoint,
-        rejections: &UnreachableSender,
+        unreachable: &UnreachableSender,
     ) -> Result<Watch, ClientError> {
         let remote = &self.remote;
         let hosts = remote.hosts(self.addr());
@@ -373,8 +375,13 @@ impl Link {
             config: self.client_config(&check),
             broker: self.addr(),
         };
-        let (connection, rejected) = (connection.clone(), rejections.subscribe());
-        Ok(Watch::start(&remote.runtime, connection, rejected, probe))
+        let (connection, port_closed) = (connection.clone(), unreachable.subscribe());
+        Ok(Watch::start(
+            &remote.runtime,
+            connection,
+            port_closed,
+            probe,
+        ))
     }
 
     fn client_config(&self, check: &Arc<CertificateCheck>) -> quinn::ClientConfig {
@@ -384,10 +391,10 @@ impl Link {
         config.transport_config(transport::config(
             &self.remote.options,
             self.addr(),
-            self.remote.directory().has_other_brokers(),
+            self.remote.metadata_cache().has_other_brokers(),
         ));
         let address = self.broker().zip(self.shard());
-        let shards = |broker| self.remote.directory().shards(broker);
+        let shards = |broker| self.remote.metadata_cache().shards(broker);
         let target = address.map(|(broker, shard)| (shard, shards(broker)));
         config.initial_dst_cid_provider(Arc::new(move || match target {
             Some((shard, shards)) => transport::steered_id(shard.0, shards.get()),

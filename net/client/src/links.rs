@@ -49,7 +49,7 @@ impl Links {
     pub(crate) async fn connect(shared: Arc<Shared>) -> Result<Self, ClientError> {
         let last_responder = match shared.bootstrap.is_empty() {
             true => connect_to(&shared, shared.options.broker).await?,
-            false => first_of(&shared, &[]).await?,
+            false => connect_to_bootstrap(&shared, &[]).await?,
         };
         let state = State {
             last_responder,
@@ -78,9 +78,9 @@ impl Links {
     pub(crate) fn of(&self, log: LogId) -> Arc<Link> {
         let mut state = self.state();
         let address = {
-            let directory = self.shared.directory();
-            let fallback = || directory.address_at(state.last_responder.broker()?, log);
-            directory.leader_address(log).or_else(fallback)
+            let cache = self.shared.metadata_cache();
+            let fallback = || cache.address_at(state.last_responder.broker()?, log);
+            cache.leader_address(log).or_else(fallback)
         };
         match address {
             Some(address) => self.link_to(&mut state, address),
@@ -124,7 +124,7 @@ impl Links {
             // The request was not sent. The bootstrap names may now resolve to other addresses.
             Err(error @ ClientError::Connect { .. }) => {
                 let tried_addrs: Vec<_> = candidates.iter().map(|link| link.addr()).collect();
-                let Ok(link) = first_of(&self.shared, &tried_addrs).await else {
+                let Ok(link) = connect_to_bootstrap(&self.shared, &tried_addrs).await else {
                     return Err(error);
                 };
                 let found = [link];
@@ -149,7 +149,7 @@ impl Links {
 
     /// Returns the link that responded last, followed by one to each other serving broker.
     pub(crate) fn candidates(&self) -> Vec<Arc<Link>> {
-        let serving = self.shared.directory().serving();
+        let serving = self.shared.metadata_cache().serving();
         let mut state = self.state();
         let mut candidates = vec![Arc::clone(&state.last_responder)];
         for (broker, addr) in serving {
@@ -179,7 +179,10 @@ async fn connect_to(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Arc<Link>,
 }
 
 /// Connects to the first bootstrap broker that responds, skipping the addresses in `tried`.
-async fn first_of(shared: &Arc<Shared>, tried: &[SocketAddr]) -> Result<Arc<Link>, ClientError> {
+async fn connect_to_bootstrap(
+    shared: &Arc<Shared>,
+    tried: &[SocketAddr],
+) -> Result<Arc<Link>, ClientError> {
     let mut failed = ClientError::Closed;
     for broker in &shared.bootstrap {
         let addresses = match broker.resolve().await {
@@ -201,7 +204,7 @@ async fn first_of(shared: &Arc<Shared>, tried: &[SocketAddr]) -> Result<Arc<Link
 
 /// Returns the more actionable of two errors, or the first if they are equally useful.
 fn more_actionable(before: ClientError, now: ClientError) -> ClientError {
-    let is_silence = |error: &ClientError| {
+    let is_unreachable = |error: &ClientError| {
         matches!(
             error,
             ClientError::Connect { .. } | ClientError::UnknownHost { .. }
@@ -209,12 +212,12 @@ fn more_actionable(before: ClientError, now: ClientError) -> ClientError {
     };
     match before {
         ClientError::Closed => now,
-        before if is_silence(&before) && !is_silence(&now) => now,
+        before if is_unreachable(&before) && !is_unreachable(&now) => now,
         before => before,
     }
 }
 
-type LastResponder<'a> = Result<(&'a Arc<Link>, Response), ClientError>;
+type RequestResult<'a> = Result<(&'a Arc<Link>, Response), ClientError>;
 
 /// Returns whether another broker may succeed, because this one is unreachable or cut off from its
 /// cluster.
@@ -229,7 +232,7 @@ fn should_try_other_broker(error: &ClientError) -> bool {
 }
 
 /// Tries the candidates in order, moving on only if the request was not sent.
-async fn try_in_order<'a>(candidates: &'a [Arc<Link>], request: &Request) -> LastResponder<'a> {
+async fn try_in_order<'a>(candidates: &'a [Arc<Link>], request: &Request) -> RequestResult<'a> {
     let mut last = ClientError::Closed;
     for link in candidates {
         match link.connection().await {
@@ -245,7 +248,7 @@ fn hedged<'a>(
     shared: &'a Shared,
     candidates: &'a [Arc<Link>],
     request: &'a Request,
-) -> Pin<Box<dyn Future<Output = LastResponder<'a>> + Send + 'a>> {
+) -> Pin<Box<dyn Future<Output = RequestResult<'a>> + Send + 'a>> {
     Box::pin(async move {
         let Some((link, others)) = candidates.split_first() else {
             return Err(ClientError::Closed);
@@ -271,9 +274,9 @@ fn hedged<'a>(
 /// Returns the first result that is not a reason to try another broker, or the last error if both
 /// are.
 async fn first_final_result<'a>(
-    first: impl Future<Output = LastResponder<'a>>,
-    second: impl Future<Output = LastResponder<'a>>,
-) -> LastResponder<'a> {
+    first: impl Future<Output = RequestResult<'a>>,
+    second: impl Future<Output = RequestResult<'a>>,
+) -> RequestResult<'a> {
     let (mut first, mut second) = (pin!(first), pin!(second));
     let mut has_ended = [false; 2];
     poll_fn(|cx| {

@@ -68,7 +68,7 @@ pub(crate) async fn log_in(
         return Err(malformed());
     }
     let keys = remote.login_keys.of(challenge, &credentials.password)?;
-    let functions = Functions::for_mechanism(server_first.mechanism)?;
+    let functions = HashFunctions::for_mechanism(server_first.mechanism)?;
     let mut header = LOGIN_HEADER.as_bytes().to_vec();
     header.extend(channel_binding_key(connection)?);
     let last = format!("c={},r={nonces}", BASE64_STANDARD.encode(header));
@@ -125,9 +125,9 @@ async fn send_login(
 }
 
 fn nonce() -> Result<String, ClientError> {
-    let mut drawn = [0; NONCE_LEN];
-    match default_provider().secure_random.fill(&mut drawn) {
-        Ok(()) => Ok(BASE64_STANDARD.encode(drawn)),
+    let mut bytes = [0; NONCE_LEN];
+    match default_provider().secure_random.fill(&mut bytes) {
+        Ok(()) => Ok(BASE64_STANDARD.encode(bytes)),
         Err(_) => Err(ClientError::Options {
             name: "credentials",
             reason: "cannot generate a random nonce for authentication".to_owned(),
@@ -153,11 +153,11 @@ fn parse_challenge(mechanism: i8, server_first: &str) -> Option<(&str, Challenge
     let mut parts = server_first.split(',');
     let nonces = parts.next()?.strip_prefix("r=")?;
     let salt = parts.next()?.strip_prefix("s=")?;
-    let rounds = parts.next()?.strip_prefix("i=")?;
+    let iterations = parts.next()?.strip_prefix("i=")?;
     let challenge = Challenge {
         mechanism,
         salt: BASE64_STANDARD.decode(salt).ok()?,
-        iterations: rounds.parse().ok()?,
+        iterations: iterations.parse().ok()?,
     };
     Some((nonces, challenge))
 }
@@ -180,7 +180,7 @@ impl KeyCache {
         {
             return Ok(Arc::clone(cached));
         }
-        let functions = Functions::for_mechanism(challenge.mechanism)?;
+        let functions = HashFunctions::for_mechanism(challenge.mechanism)?;
         let mut salted = vec![0; functions.digest.output_len()];
         let (algorithm, salt) = (functions.pbkdf2, &challenge.salt);
         pbkdf2::derive(
@@ -202,13 +202,13 @@ impl KeyCache {
 }
 
 /// The hash functions of a SCRAM mechanism.
-struct Functions {
+struct HashFunctions {
     hmac: hmac::Algorithm,
     digest: &'static digest::Algorithm,
     pbkdf2: pbkdf2::Algorithm,
 }
 
-impl Functions {
+impl HashFunctions {
     fn for_mechanism(mechanism: i8) -> Result<Self, ClientError> {
         match mechanism {
             1 => Ok(Self {
@@ -263,7 +263,7 @@ mod tests {
         let keys = cache.of(parsed.clone(), &password).unwrap();
         let messages = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                         s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let functions = Functions::for_mechanism(1).unwrap();
+        let functions = HashFunctions::for_mechanism(1).unwrap();
         let signature = functions.hmac(keys.server.expose(), messages.as_bytes());
         let signature = BASE64_STANDARD.encode(signature);
         assert_eq!(signature, "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");

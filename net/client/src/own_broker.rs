@@ -68,8 +68,8 @@ impl Receiver {
 
     fn receives(&self, sent_to: SocketAddr) -> bool {
         let ip = self.at.ip().to_canonical();
-        let is_wide = ip.is_unspecified() && (self.at.is_ipv6() || sent_to.is_ipv4());
-        self.at.port() == sent_to.port() && (is_wide || ip == sent_to.ip())
+        let is_wildcard = ip.is_unspecified() && (self.at.is_ipv6() || sent_to.is_ipv4());
+        self.at.port() == sent_to.port() && (is_wildcard || ip == sent_to.ip())
     }
 }
 

@@ -18,8 +18,8 @@ impl Client {
     /// quickly. Older brokers provide none.
     pub(crate) async fn reason(&self, log: LogId) -> Option<String> {
         let path = {
-            let directory = self.shared().directory();
-            let (topic, partition) = (directory.name(log.topic)?, log.partition);
+            let cache = self.shared().metadata_cache();
+            let (topic, partition) = (cache.name(log.topic)?, log.partition);
             format!("/troubles?format=message&topic={topic}&partition={partition}")
         };
         let (link, request) = (self.link(log), Request::Observe { path });

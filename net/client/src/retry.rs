@@ -72,7 +72,7 @@ impl RetryOn {
 pub(crate) struct Retries<'a> {
     client: &'a Client,
     retry_on: RetryOn,
-    started: Instant,
+    started_at: Instant,
 }
 
 impl Retries<'_> {
@@ -80,7 +80,7 @@ impl Retries<'_> {
     /// no failover, so its absence is reported at once.
     pub(crate) fn should_retry(&self, error: &ClientError) -> bool {
         let shared = self.client.shared();
-        let is_cluster = shared.directory().is_cluster();
+        let is_cluster = shared.metadata_cache().is_cluster();
         let is_transient = match error {
             ClientError::Connect { .. } => is_cluster,
             ClientError::Disconnected { .. } => is_cluster && self.retry_on >= RetryOn::Failover,
@@ -88,7 +88,7 @@ impl Retries<'_> {
             _ => false,
         };
         is_transient
-            && shared.runtime.now().duration_since(self.started) < self.client.retry_timeout()
+            && shared.runtime.now().duration_since(self.started_at) < self.client.retry_timeout()
     }
 
     pub(crate) async fn pause(&self) {
@@ -101,7 +101,7 @@ impl Client {
         Retries {
             client: self,
             retry_on,
-            started: self.shared().runtime.now(),
+            started_at: self.shared().runtime.now(),
         }
     }
 

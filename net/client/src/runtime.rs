@@ -71,11 +71,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(crate) fn block_until(time: Duration, condition: impl Fn() -> bool) {
     use tokio::runtime::{Handle, RuntimeFlavor};
     let is_threaded = |handle: Handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread;
-    let may_end = Handle::try_current().is_ok_and(is_threaded)
+    let may_block = Handle::try_current().is_ok_and(is_threaded)
         && tokio::task::try_id().is_none()
         && !std::thread::panicking();
     let until = Instant::now() + time;
-    while may_end && !condition() && Instant::now() < until {
+    while may_block && !condition() && Instant::now() < until {
         std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -79,7 +79,7 @@ impl Socket {
         }))
     }
 
-    fn receive_errors(&self, report: &io::Error) {
+    fn handle_error(&self, report: &io::Error) {
         tracing::trace!(%report, "the socket reported an error for a datagram");
         if report.kind() == io::ErrorKind::ConnectionRefused {
             self.unreachable.notify();
@@ -97,7 +97,7 @@ impl AsyncUdpSocket for Socket {
         if self.is_unanswered.swap(true, Ordering::Relaxed)
             && let Ok(Some(report)) = self.error_socket.take_error()
         {
-            self.receive_errors(&report);
+            self.handle_error(&report);
         }
         self.inner.try_send(transmit)
     }
@@ -113,7 +113,7 @@ impl AsyncUdpSocket for Socket {
             match self.inner.poll_recv(cx, buffers, metas) {
                 Poll::Ready(Err(report)) if reports < MAX_ICMP_ERRORS => {
                     reports += 1;
-                    self.receive_errors(&report);
+                    self.handle_error(&report);
                 }
                 Poll::Ready(received) => {
                     self.is_unanswered.store(false, Ordering::Relaxed);

@@ -269,7 +269,7 @@ impl CertificateCheck {
                     self.algorithms.all,
                 )
                 .map_err(|error| format!("CA verification failed: {error}"))?;
-                match self.matches_host(&parsed) || is_of_broker(certificate) {
+                match self.matches_host(&parsed) || has_broker_name(certificate) {
                     true => Ok(()),
                     false => Err(format!(
                         "the certificate is signed by a CA in the file, but is not valid for {}",
@@ -298,7 +298,7 @@ impl CertificateCheck {
 }
 
 /// Returns whether the certificate has a cluster broker's name, which no public CA issues.
-fn is_of_broker(certificate: &CertificateDer<'_>) -> bool {
+fn has_broker_name(certificate: &CertificateDer<'_>) -> bool {
     let parsed = webpki::EndEntityCert::try_from(certificate);
     let is_peer = |name: &str| name.parse::<PeerName>().is_ok();
     parsed.is_ok_and(|certificate| certificate.valid_dns_names().any(is_peer))

@@ -81,22 +81,22 @@ pub(crate) fn endpoint(
     broker: SocketAddr,
     runtime: &Runtime,
 ) -> std::io::Result<(quinn::Endpoint, UnreachableSender)> {
-    let rejections = UnreachableSender::default();
-    let socket = socket(broker, runtime, &rejections)?;
+    let unreachable = UnreachableSender::default();
+    let socket = socket(broker, runtime, &unreachable)?;
     let mut config = EndpointConfig::default();
     config
         .max_udp_payload_size(MAX_DATAGRAM_LEN)
         .expect("the payload size is above QUIC's minimum of 1,200 bytes");
     let endpoint =
         quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime.quinn())?;
-    Ok((endpoint, rejections))
+    Ok((endpoint, unreachable))
 }
 
 /// Creates a UDP socket connected to the broker.
 fn socket(
     broker: SocketAddr,
     runtime: &Runtime,
-    rejections: &UnreachableSender,
+    unreachable: &UnreachableSender,
 ) -> std::io::Result<Arc<Socket>> {
     let bind_addr: SocketAddr = match broker {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -108,7 +108,7 @@ fn socket(
     // A smaller buffer only reduces throughput.
     let _ = state.set_recv_buffer_size(UdpSockRef::from(&socket), SOCKET_BUFFER_BYTES);
     let _ = state.set_send_buffer_size(UdpSockRef::from(&socket), SOCKET_BUFFER_BYTES);
-    Socket::new(socket, runtime, rejections.clone())
+    Socket::new(socket, runtime, unreachable.clone())
 }
 
 /// Returns an initial connection id that the broker's kernel steers to this shard. The shard is the

@@ -4,11 +4,11 @@
 //! | --- | --- | --- |
 //! | the process exits and another takes its port | a stateless reset after the next datagram | quinn closes the connection |
 //! | the process exits and its port is closed | "port unreachable" after the next datagram | the connection is closed immediately |
-//! | the host or the network is down | no acknowledgement for [`SILENCE`] | a probe connection is attempted |
+//! | the host or the network is down | no acknowledgement for [`SILENCE_LIMIT`] | a probe connection is attempted |
 //!
 //! A silent broker may recover, so silence alone does not close the connection. It is closed when
 //! the probe succeeds, because the broker has then lost the old connection, or when the probe has
-//! not succeeded within [`PROBE_TIME`]. If the broker responds on the old connection in the
+//! not succeeded within [`PROBE_TIMEOUT`]. If the broker responds on the old connection in the
 //! meantime, that connection is kept.
 
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use crate::socket::UnreachableReceiver;
 
 /// A broker is silent if it acknowledges nothing for this long, which covers several
 /// retransmissions.
-const SILENCE: Duration = Duration::from_secs(2);
+const SILENCE_LIMIT: Duration = Duration::from_secs(2);
 
 /// The silence limit in round trips, used on slow paths where it is longer.
 const SILENCE_ROUND_TRIPS: u32 = 8;
@@ -31,7 +31,7 @@ const SILENCE_ROUND_TRIPS: u32 = 8;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Timeout for the probe connection.
-const PROBE_TIME: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The parameters for a probe connection to the same broker.
 pub(crate) struct Probe {
@@ -51,7 +51,7 @@ impl Watch {
     pub(crate) fn start(
         runtime: &Runtime,
         connection: Connection,
-        mut rejected: UnreachableReceiver,
+        mut unreachable: UnreachableReceiver,
         probe: Probe,
     ) -> Self {
         let (watched, dropped) = oneshot::channel::<()>();
@@ -59,7 +59,12 @@ impl Watch {
         runtime.spawn(async move {
             let ended = race(dropped, connection.closed());
             let failure = async {
-                match race(rejected.notified(), silence(&timers, &connection, &probe)).await {
+                match race(
+                    unreachable.notified(),
+                    silence(&timers, &connection, &probe),
+                )
+                .await
+                {
                     Either::Left(()) => "nothing is listening on the broker's port",
                     Either::Right(()) => "the broker is not responding",
                 }
@@ -79,7 +84,7 @@ async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
     loop {
         runtime.sleep(CHECK_INTERVAL).await;
         let stats = connection.stats();
-        let limit = SILENCE.max(stats.path.rtt * SILENCE_ROUND_TRIPS);
+        let limit = SILENCE_LIMIT.max(stats.path.rtt * SILENCE_ROUND_TRIPS);
         if !detector.is_silent(runtime.now(), TrafficCounters::from_stats(&stats), limit) {
             continue;
         }
@@ -90,7 +95,7 @@ async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
                     .connect_with(probe.config.clone(), probe.broker, &probe.name())
             {
                 // The silent connection is closed whether or not the probe succeeds.
-                let _ = runtime.timeout(PROBE_TIME, connecting).await;
+                let _ = runtime.timeout(PROBE_TIMEOUT, connecting).await;
             }
         };
         let traffic_resumed = async {
@@ -180,7 +185,7 @@ mod tests {
                 received: *received,
                 sent: *sent,
             };
-            detector.is_silent(start + Duration::from_secs(second), counters, SILENCE)
+            detector.is_silent(start + Duration::from_secs(second), counters, SILENCE_LIMIT)
         };
         (0..).zip(samples).map(check).collect()
     }

@@ -285,7 +285,7 @@ async fn a_repeatedly_corrupted_batch_fails_with_the_cause() {
         let client = broker.client().await;
         let producer = client.producer(options()).await.unwrap();
         broker.state().faults = [fault(ErrorCode::CorruptMessage); 4].into();
-        let delivery = producer.send(record("mended")).await.unwrap();
+        let delivery = producer.send(record("repaired")).await.unwrap();
         delivery.await.unwrap();
         // One extra fault, because a stream that delivered an acknowledgement counts as healthy.
         broker.state().faults = [fault(ErrorCode::CorruptMessage); 6].into();
@@ -295,7 +295,7 @@ async fn a_repeatedly_corrupted_batch_fails_with_the_cause() {
         assert!(error.to_string().contains("memory"), "{error}");
         producer.deliver(record("next")).await.unwrap();
     }
-    let stored = ["mended", "next", "mended", "next"];
+    let stored = ["repaired", "next", "repaired", "next"];
     assert_eq!(broker.values(0), stored);
 }
 

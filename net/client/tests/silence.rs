@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 const NEVER: Duration = Duration::from_secs(600);
 
 /// A proxy between client and broker.
-struct Network {
+struct Proxy {
     address: SocketAddr,
     filter: Arc<DatagramFilter>,
     tasks: JoinSet<()>,
@@ -44,8 +44,8 @@ impl DatagramFilter {
     }
 }
 
-impl Network {
-    async fn proxy_for(broker: SocketAddr) -> Self {
+impl Proxy {
+    async fn start(broker: SocketAddr) -> Self {
         let front = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
         let filter = Arc::<DatagramFilter>::default();
         let mut tasks = JoinSet::new();
@@ -68,14 +68,14 @@ impl Network {
 
     /// Drops or forwards all datagrams.
     fn set_silent(&self, is_silent: bool) {
-        let open_from = if is_silent { usize::MAX } else { 0 };
+        let first_allowed = if is_silent { usize::MAX } else { 0 };
         self.filter
             .first_allowed_client
-            .store(open_from, Ordering::SeqCst);
+            .store(first_allowed, Ordering::SeqCst);
     }
 
     /// Closes the port.
-    async fn end(mut self) {
+    async fn close(mut self) {
         self.tasks.shutdown().await;
     }
 }
@@ -119,9 +119,9 @@ async fn forward_to_client(
     }
 }
 
-async fn connect(broker: &FakeBroker, network: &Network, connect_timeout: Duration) -> Client {
+async fn connect(broker: &FakeBroker, proxy: &Proxy, connect_timeout: Duration) -> Client {
     let options = ConnectOptions {
-        broker: network.address,
+        broker: proxy.address,
         connect_timeout,
         request_timeout: NEVER,
         idle_timeout: NEVER,
@@ -135,31 +135,31 @@ async fn connect(broker: &FakeBroker, network: &Network, connect_timeout: Durati
 #[tokio::test]
 async fn a_request_is_retried_on_a_new_connection() {
     let broker = FakeBroker::start(1);
-    let network = Network::proxy_for(broker.address).await;
-    let client = connect(&broker, &network, NEVER).await;
-    network.block_existing_clients();
+    let proxy = Proxy::start(broker.address).await;
+    let client = connect(&broker, &proxy, NEVER).await;
+    proxy.block_existing_clients();
     client.metadata(Some(&[TOPIC])).await.unwrap();
 }
 
 #[tokio::test]
 async fn an_unresponsive_broker_is_disconnected() {
     let broker = FakeBroker::start(1);
-    let network = Network::proxy_for(broker.address).await;
-    let client = connect(&broker, &network, Duration::from_millis(200)).await;
-    network.set_silent(true);
+    let proxy = Proxy::start(broker.address).await;
+    let client = connect(&broker, &proxy, Duration::from_millis(200)).await;
+    proxy.set_silent(true);
     let error = client.metadata(Some(&[TOPIC])).await.unwrap_err();
     assert!(matches!(error, ClientError::Connect { .. }), "{error}");
     assert!(error.is_retriable());
-    network.set_silent(false);
+    proxy.set_silent(false);
     client.metadata(Some(&[TOPIC])).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_closed_port_is_detected() {
     let broker = FakeBroker::start(1);
-    let network = Network::proxy_for(broker.address).await;
-    let client = connect(&broker, &network, NEVER).await;
-    network.end().await;
+    let proxy = Proxy::start(broker.address).await;
+    let client = connect(&broker, &proxy, NEVER).await;
+    proxy.close().await;
     let error = client.metadata(Some(&[TOPIC])).await.unwrap_err();
     assert!(
         error.to_string().contains("nothing is listening"),

@@ -257,9 +257,9 @@ fn write_response(
     Ok(w)
 }
 
-fn single_chunk(mut pieces: Vec<Bytes>) -> Result<Bytes, EncodeError> {
-    debug_assert_eq!(pieces.len(), 1, "the frame was copied into one buffer");
-    Ok(pieces.pop().unwrap_or_default())
+fn single_chunk(mut chunks: Vec<Bytes>) -> Result<Bytes, EncodeError> {
+    debug_assert_eq!(chunks.len(), 1, "the frame was copied into one buffer");
+    Ok(chunks.pop().unwrap_or_default())
 }
 
 /// Reads the correlation id from a response frame without its length prefix. The id identifies the

@@ -100,8 +100,8 @@ fn split_choice(data: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
 fn round_trip_request(header: &RequestHeader, request: &Request) {
     let frame =
         encode_request_contiguous(header, request).expect("the message is valid in its version");
-    let pieces = encode_request(header, request).expect("the message is valid in its version");
-    assert_eq!(pieces.concat(), frame);
+    let chunks = encode_request(header, request).expect("the message is valid in its version");
+    assert_eq!(chunks.concat(), frame);
     let (decoded_header, round_tripped) =
         decode_request(without_len(frame)).expect("an encoded message can be decoded");
     assert_eq!(decoded_header, *header);
@@ -112,15 +112,15 @@ fn round_trip_request(header: &RequestHeader, request: &Request) {
     // Comparing the bytes also covers fields that `Debug` hides.
     let reencoded = encode_request(&decoded_header, &round_tripped)
         .expect("the message was encoded successfully before");
-    assert_eq!(reencoded.concat(), pieces.concat(), "{request:?}");
+    assert_eq!(reencoded.concat(), chunks.concat(), "{request:?}");
 }
 
 fn round_trip_response(version: i16, id: i32, response: &Response) {
     let frame = encode_response_contiguous(version, id, response)
         .expect("the message is valid in its version");
-    let pieces =
+    let chunks =
         encode_response(version, id, response).expect("the message is valid in its version");
-    assert_eq!(pieces.concat(), frame);
+    assert_eq!(chunks.concat(), frame);
     let round_tripped = decode_response(response.api(), version, without_len(frame));
     let (decoded_id, round_tripped) = round_tripped.expect("an encoded message can be decoded");
     assert_eq!(decoded_id, id);
@@ -130,7 +130,7 @@ fn round_trip_response(version: i16, id: i32, response: &Response) {
     );
     let reencoded = encode_response(version, id, &round_tripped)
         .expect("the message was encoded successfully before");
-    assert_eq!(reencoded.concat(), pieces.concat(), "{response:?}");
+    assert_eq!(reencoded.concat(), chunks.concat(), "{response:?}");
 }
 
 /// Returns whether two messages are equal. Falls back to `Debug` because a quota may be NaN, which

@@ -275,13 +275,13 @@ impl Reader {
         Ok(())
     }
 
-    /// Checks that a tagged value that started at `started_at` was `declared_len` bytes long.
+    /// Checks that a tagged value that started at `start` was `declared_len` bytes long.
     pub(crate) fn check_tag_len(
         &self,
-        started_at: usize,
+        start: usize,
         declared_len: usize,
     ) -> Result<(), DecodeError> {
-        let found = self.at - started_at;
+        let found = self.at - start;
         if found != declared_len {
             return Err(self.fault(Fault::TaggedFieldLength {
                 declared_len,

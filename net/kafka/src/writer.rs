@@ -149,15 +149,15 @@ impl Writer {
         value: impl FnOnce(&mut Self) -> Result<(), EncodeError>,
     ) -> Result<(), EncodeError> {
         self.put_uvarint(tag);
-        let started_at = self.buffer.len();
+        let start = self.buffer.len();
         let max_copied_len = std::mem::replace(&mut self.max_copied_len, usize::MAX);
         value(self)?;
         self.max_copied_len = max_copied_len;
-        let len = self.buffer.len() - started_at;
+        let len = self.buffer.len() - start;
         let (prefix, prefix_len) =
             uvarint(u32::try_from(len).map_err(|_| EncodeError::TooLong(len))?);
         self.buffer
-            .splice(started_at..started_at, prefix[..prefix_len].iter().copied());
+            .splice(start..start, prefix[..prefix_len].iter().copied());
         Ok(())
     }
 
@@ -184,19 +184,19 @@ impl Writer {
     /// Returns the written chunks.
     pub(crate) fn finish(self) -> Vec<Bytes> {
         let buffer = Bytes::from(self.buffer);
-        let mut pieces = Vec::with_capacity(self.inserts.len() * 2 + 1);
+        let mut chunks = Vec::with_capacity(self.inserts.len() * 2 + 1);
         let mut from = 0;
         for (at, insert) in self.inserts {
             if at > from {
-                pieces.push(buffer.slice(from..at));
+                chunks.push(buffer.slice(from..at));
                 from = at;
             }
-            pieces.push(insert);
+            chunks.push(insert);
         }
         if from < buffer.len() {
-            pieces.push(buffer.slice(from..));
+            chunks.push(buffer.slice(from..));
         }
-        pieces
+        chunks
     }
 }
 

@@ -16,10 +16,10 @@ use millrace_kafka::{
     RequestHeader, decode_request, decode_response, encode_request_contiguous,
     encode_response_contiguous,
 };
-use millrace_testkit::allocator::{Counting, allocated_bytes};
+use millrace_testkit::allocator::{CountingAllocator, allocated_bytes};
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
 /// Returns the result of `work`, and checks that it stays within the allocation limit for a frame
 /// of `len` bytes.
@@ -73,8 +73,8 @@ fn every_truncation_is_an_error() {
             assert_eq!(matches!(error, RequestError::Header(_)), len < 8);
         }
         for len in 0..response.len() {
-            let cut = response.slice(..len);
-            assert!(bounded(len, || decode_response(api, version, cut)).is_err());
+            let truncated = response.slice(..len);
+            assert!(bounded(len, || decode_response(api, version, truncated)).is_err());
         }
     }
 }
@@ -123,19 +123,19 @@ fn allocations_are_bounded_by_the_frame_length() {
     for (api, version, request, response) in frames() {
         for len in LENGTHS {
             for at in 8..request.len() {
-                let frame = overwritten(&request, at, len);
+                let frame = with_inserted_bytes(&request, at, len);
                 let _ = bounded(frame.len(), || decode_request(frame.clone()));
             }
             for at in 4..response.len() {
-                let frame = overwritten(&response, at, len);
+                let frame = with_inserted_bytes(&response, at, len);
                 let _ = bounded(frame.len(), || decode_response(api, version, frame.clone()));
             }
         }
     }
 }
 
-/// Overwrites the frame with `bytes` at `at`, and pads it so that a count seems plausible.
-fn overwritten(frame: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
+/// Inserts `bytes` into the frame at `at`, and pads it so that a count seems plausible.
+fn with_inserted_bytes(frame: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
     [&frame[..at], bytes, &frame[at..], &[0; 64]]
         .concat()
         .into()

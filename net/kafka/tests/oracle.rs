@@ -111,7 +111,7 @@ fn requests() {
         assert_eq!(
             // Only this codec has the fields of ApiVersions version 5.
             normalize(&format!("{request:?}").replace(", cluster_id: None, node_id: -1", "")),
-            normalize(&with_our_fields(&format!("{oracle:?}"))),
+            normalize(&align_oracle_fields(&format!("{oracle:?}"))),
             "{api:?} {version}"
         );
         let mut round_tripped = BytesMut::new();
@@ -150,7 +150,7 @@ fn responses() {
         );
         assert_eq!(
             normalize(&format!("{response:?}")),
-            normalize(&with_our_fields(&format!("{oracle:?}"))),
+            normalize(&align_oracle_fields(&format!("{oracle:?}"))),
             "{api:?} {version}"
         );
         let mut round_tripped = BytesMut::new();
@@ -237,7 +237,7 @@ fn consumer_protocol_encoding_matches() {
     }
 }
 
-fn with_our_fields(text: &str) -> String {
+fn align_oracle_fields(text: &str) -> String {
     // Only the withdrawn version 0 of ShareFetch has this field.
     let text = text.replace("partition_max_bytes: 0, acknowledgement", "acknowledgement");
     let remove = |text: String, part: &&str| text.replace(part, "");
@@ -248,7 +248,7 @@ fn with_our_fields(text: &str) -> String {
 /// tagged fields, records and secrets (whose bytes are compared), and fields of later versions
 /// (zero topic ids and [`UNSUPPORTED_FIELDS`]).
 fn normalize(text: &str) -> String {
-    let mut plain = String::new();
+    let mut normalized = String::new();
     let mut remaining = text;
     while let Some(first) = remaining.chars().next() {
         let token = token_len(remaining, first);
@@ -258,9 +258,9 @@ fn normalize(text: &str) -> String {
             continue;
         }
         if word.len() == 36 && word.matches('-').count() == 4 {
-            plain += &word.replace('-', "");
+            normalized += &word.replace('-', "");
         } else if word == "TopicId" || word == "ClientInstanceId" {
-            plain += &rest[1..33];
+            normalized += &rest[1..33];
             remaining = &rest[34..];
         } else if word == "unknown_tagged_fields" {
             remaining = rest.strip_prefix(": {}").unwrap();
@@ -274,12 +274,12 @@ fn normalize(text: &str) -> String {
             remaining = remaining.strip_prefix(", ").unwrap_or(remaining);
         } else {
             if word == "}" {
-                plain.truncate(plain.trim_end_matches([',', ' ']).len());
+                normalized.truncate(normalized.trim_end_matches([',', ' ']).len());
             }
-            plain += word;
+            normalized += word;
         }
     }
-    plain
+    normalized
 }
 
 fn is_nil(text: &str) -> bool {

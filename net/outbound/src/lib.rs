@@ -210,7 +210,7 @@ impl HttpClient {
         let request = agent.configure_request(request);
         let request = request.timeout_global(Some(self.time_left(deadline)?));
         let response = agent.run(request.build());
-        response.map_err(|error| match (self.explain(error), route.proxy) {
+        response.map_err(|error| match (self.convert_error(error), route.proxy) {
             (error @ (RequestError::Transport(_) | RequestError::Timeout(_)), Some(proxy)) => {
                 let (host, port) = (proxy.host(), proxy.port());
                 RequestError::Transport(format!("{error} (through the proxy {host}:{port})"))
@@ -233,7 +233,7 @@ impl HttpClient {
                 Ok(0) => return Ok(bytes),
                 Ok(len) => bytes.extend_from_slice(&buffer[..len]),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(self.explain(error.into())),
+                Err(error) => return Err(self.convert_error(error.into())),
             }
         }
         Err(RequestError::TooLong(max_len))
@@ -269,7 +269,7 @@ impl HttpClient {
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn explain(&self, error: ureq::Error) -> RequestError {
+    fn convert_error(&self, error: ureq::Error) -> RequestError {
         let tls = match &error {
             ureq::Error::Timeout(_) => return RequestError::Timeout(self.timeout),
             ureq::Error::Rustls(tls) => Some(tls),
@@ -304,7 +304,7 @@ pub fn redacted(url: &str) -> String {
     let url = url.split(['?', '#']).next().unwrap_or(url);
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
     // If the URL is invalid, the cause may be an unescaped slash in the password.
-    let authority_len = match (Url::checked(url), rest.find('/')) {
+    let authority_len = match (Url::try_parse(url), rest.find('/')) {
         (Some(_), Some(len)) => len,
         _ => rest.len(),
     };

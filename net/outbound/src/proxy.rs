@@ -68,7 +68,7 @@ fn covers(entry: &str, url: &Url) -> bool {
     };
     let pattern = pattern.trim_matches(['[', ']']);
     match url.host().parse::<IpAddr>() {
-        Ok(ip) => Host::parse(pattern).is_ok_and(|range| range.has(ip)),
+        Ok(ip) => Host::parse(pattern).is_ok_and(|range| range.contains(ip)),
         Err(_) => {
             pattern == "*" || is_in_domain(url.host(), pattern.trim_start_matches(['*', '.']))
         }
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     /// Returns the host of the chosen proxy.
-    fn chosen(url: &str, variables: &[(&str, &str)]) -> Result<Option<String>, RequestError> {
+    fn proxy_host(url: &str, variables: &[(&str, &str)]) -> Result<Option<String>, RequestError> {
         let environment = |name: &str| {
             let found = variables.iter().find(|it| it.0 == name);
             found.map(|it| it.1.to_owned())
@@ -103,7 +103,7 @@ mod tests {
             ("http_proxy", "\"plain:3128\" "),
             ("ALL_PROXY", "any:1"),
         ];
-        let host = |url, variables: &[(&str, &str)]| chosen(url, variables).unwrap();
+        let host = |url, variables: &[(&str, &str)]| proxy_host(url, variables).unwrap();
         assert_eq!(host("https://a.test", &all).unwrap(), "secure");
         assert_eq!(host("http://a.test", &all).unwrap(), "plain");
         assert_eq!(host("https://a.test", &all[1..]).unwrap(), "any");
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn an_unusable_proxy_is_an_error_without_its_password() {
         for value in ["socks5://user:secret@proxy", "http://user:secret@a b"] {
-            let error = chosen("https://a.test", &[("https_proxy", value)]).unwrap_err();
+            let error = proxy_host("https://a.test", &[("https_proxy", value)]).unwrap_err();
             assert!(matches!(error, RequestError::Proxy("https_proxy")));
         }
     }
@@ -141,7 +141,7 @@ mod tests {
             ("https://[fd00::1]:1", "[fd00::1]:1", true),
             ("https://[fd00::1]", "fd00::/8", true),
         ] {
-            let proxy = chosen(url, &[("HTTPS_PROXY", "proxy:1"), ("NO_PROXY", list)]);
+            let proxy = proxy_host(url, &[("HTTPS_PROXY", "proxy:1"), ("NO_PROXY", list)]);
             assert_eq!(proxy.unwrap().is_none(), is_direct, "{url} with {list}");
         }
     }

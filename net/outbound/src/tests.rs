@@ -24,7 +24,7 @@ fn client(timeout: Duration, variables: &[(&'static str, String)]) -> HttpClient
     }
 }
 
-fn trusting(authority: &CertificateAuthority) -> HttpClient {
+fn client_with_ca(authority: &CertificateAuthority) -> HttpClient {
     let file = authority.file().display().to_string();
     client(LONG_TIMEOUT, &[("SSL_CERT_FILE", file)])
 }
@@ -92,7 +92,7 @@ fn reply(out: &mut dyn Write, status: u16, header: &str, body: &str) -> io::Resu
     )
 }
 
-fn redirecting(authority: Option<&CertificateAuthority>, status: u16, to: &str) -> String {
+fn serve_redirect(authority: Option<&CertificateAuthority>, status: u16, to: &str) -> String {
     let header = format!("location: {to}\r\n");
     serve(authority, move |_, out| reply(out, status, &header, ""))
 }
@@ -101,16 +101,18 @@ fn redirecting(authority: Option<&CertificateAuthority>, status: u16, to: &str) 
 fn a_redirect_may_upgrade_to_https_but_not_downgrade() {
     let authority = CertificateAuthority::new("ours");
     let secure = serve(Some(&authority), |_, out| reply(out, 200, "", "keys"));
-    let client = trusting(&authority);
+    let client = client_with_ca(&authority);
     for status in [301, 302, 303, 307, 308] {
         assert_eq!(
-            client.get(&redirecting(None, status, &secure), 4).unwrap(),
+            client
+                .get(&serve_redirect(None, status, &secure), 4)
+                .unwrap(),
             b"keys"
         );
     }
     let plain = serve(None, |_, out| reply(out, 200, "", "keys"));
-    let downgrade = redirecting(Some(&authority), 302, &plain);
-    for url in [&downgrade, &redirecting(None, 302, &downgrade)] {
+    let downgrade = serve_redirect(Some(&authority), 302, &plain);
+    for url in [&downgrade, &serve_redirect(None, 302, &downgrade)] {
         let error = client.get(url, 4).unwrap_err();
         assert!(matches!(error, RequestError::Downgrade(_)), "{error}");
     }
@@ -120,11 +122,11 @@ fn a_redirect_may_upgrade_to_https_but_not_downgrade() {
 fn loops_bad_locations_and_error_statuses_are_errors() {
     let error = |url: String| client(LONG_TIMEOUT, &[]).get(&url, 4).unwrap_err();
     assert!(matches!(
-        error(redirecting(None, 302, "/again")),
+        error(serve_redirect(None, 302, "/again")),
         RequestError::RedirectLoop(_)
     ));
     assert!(matches!(
-        error(redirecting(None, 302, "ftp://localhost/")),
+        error(serve_redirect(None, 302, "ftp://localhost/")),
         RequestError::Url(_)
     ));
     assert!(matches!(
@@ -149,9 +151,9 @@ fn an_upload_is_repeated_after_a_redirect_and_credentials_stay_on_the_host() {
         sender.send(request.to_owned()).unwrap();
         reply(out, 200, "", "{}")
     });
-    let client = trusting(&authority);
+    let client = client_with_ca(&authority);
     let headers = [("api-key".to_owned(), "secret".to_owned())];
-    let plain = redirecting(None, 301, &secure);
+    let plain = serve_redirect(None, 301, &secure);
     client.post(&plain, &headers, b"metrics").unwrap();
     let request = requests.recv().unwrap();
     assert!(
@@ -211,7 +213,7 @@ fn trust_errors_name_the_fix_and_a_corrected_file_is_reloaded() {
         CertificateAuthority::new("other"),
     );
     let url = serve(Some(&authority), |_, out| reply(out, 200, "", "keys"));
-    let client = trusting(&other);
+    let client = client_with_ca(&other);
     let error = client.get(&url, 4).unwrap_err();
     assert!(matches!(error, RequestError::Certificate(_)), "{error}");
     assert!(error.to_string().contains("SSL_CERT_FILE"), "{error}");

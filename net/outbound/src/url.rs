@@ -17,10 +17,10 @@ pub(super) struct Url {
 
 impl Url {
     pub(super) fn parse(text: &str) -> Result<Self, RequestError> {
-        Self::checked(text).ok_or_else(|| RequestError::Url(redacted(text)))
+        Self::try_parse(text).ok_or_else(|| RequestError::Url(redacted(text)))
     }
 
-    pub(super) fn checked(text: &str) -> Option<Self> {
+    pub(super) fn try_parse(text: &str) -> Option<Self> {
         let uri: Uri = text.parse().ok()?;
         let default_port = match uri.scheme_str()? {
             "https" => 443,

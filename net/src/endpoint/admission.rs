@@ -34,7 +34,7 @@ impl Default for ConnectionLimits {
 
 /// The decision on a connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum AdmissionDecision {
     /// Complete the handshake.
     Accept,
     /// Complete the handshake, then close with a "too many connections" error.
@@ -48,8 +48,8 @@ pub(super) enum Verdict {
 /// Whether a client's address has been validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Address {
-    Proved,
-    Claimed,
+    Validated,
+    Unvalidated,
 }
 
 impl ConnectionLimits {
@@ -59,15 +59,15 @@ impl ConnectionLimits {
         address: Address,
         handshakes: usize,
         connections: usize,
-    ) -> Verdict {
+    ) -> AdmissionDecision {
         if handshakes >= self.handshakes {
-            Verdict::Postpone
-        } else if address == Address::Claimed && handshakes >= self.retry_above {
-            Verdict::Retry
+            AdmissionDecision::Postpone
+        } else if address == Address::Unvalidated && handshakes >= self.retry_above {
+            AdmissionDecision::Retry
         } else if connections >= self.connections {
-            Verdict::Reject
+            AdmissionDecision::Reject
         } else {
-            Verdict::Accept
+            AdmissionDecision::Accept
         }
     }
 }
@@ -85,21 +85,21 @@ mod tests {
 
     #[test]
     fn each_limit_has_its_admission_decision() {
-        use Address::{Claimed, Proved};
+        use Address::{Unvalidated, Validated};
         let table = [
-            (Claimed, 0, 0, Verdict::Accept),
-            (Claimed, 1, 9, Verdict::Accept),
-            (Claimed, 1, 10, Verdict::Reject),
-            (Claimed, 2, 0, Verdict::Retry),
-            (Claimed, 3, 10, Verdict::Retry),
-            (Proved, 2, 0, Verdict::Accept),
-            (Proved, 3, 10, Verdict::Reject),
-            (Proved, 4, 0, Verdict::Postpone),
-            (Claimed, 4, 10, Verdict::Postpone),
+            (Unvalidated, 0, 0, AdmissionDecision::Accept),
+            (Unvalidated, 1, 9, AdmissionDecision::Accept),
+            (Unvalidated, 1, 10, AdmissionDecision::Reject),
+            (Unvalidated, 2, 0, AdmissionDecision::Retry),
+            (Unvalidated, 3, 10, AdmissionDecision::Retry),
+            (Validated, 2, 0, AdmissionDecision::Accept),
+            (Validated, 3, 10, AdmissionDecision::Reject),
+            (Validated, 4, 0, AdmissionDecision::Postpone),
+            (Unvalidated, 4, 10, AdmissionDecision::Postpone),
         ];
-        for (address, handshakes, connections, verdict) in table {
+        for (address, handshakes, connections, expected) in table {
             let result = LIMITS.decide(address, handshakes, connections);
-            assert_eq!(result, verdict, "{address:?} {handshakes} {connections}");
+            assert_eq!(result, expected, "{address:?} {handshakes} {connections}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The QUIC endpoint of a broker shard.
 
-use super::admission::{Address, ConnectionLimits, Verdict};
+use super::admission::{Address, AdmissionDecision, ConnectionLimits};
 use super::transport::TransportLimits;
 use crate::runtime::{DatagramCounters, PeerAddresses, ShardRuntime, ShardSocket, add};
 use crate::steering::{Forwarding, ShardCidGenerator};
@@ -84,7 +84,7 @@ struct Shared {
     established: flume::Receiver<Connection>,
     established_sender: flume::Sender<Connection>,
     /// The time a failed handshake was last logged.
-    failure_logged: Cell<Option<Instant>>,
+    failure_logged_at: Cell<Option<Instant>>,
 }
 
 /// The source of connections.
@@ -142,11 +142,11 @@ impl ShardEndpoint {
 
     /// Creates a simulated endpoint, and the channel on which the simulation delivers connections.
     #[cfg(feature = "simulated")]
-    pub(super) fn of_simulated(
-        carrier: Rc<super::simulated::SimulatedEndpoint>,
+    pub(super) fn from_simulated(
+        backend: Rc<super::simulated::SimulatedEndpoint>,
     ) -> (Self, flume::Sender<Connection>) {
-        let carrier = Backend::Simulated(carrier);
-        let shared = Shared::new(carrier, ConnectionLimits::default(), Rc::default());
+        let backend = Backend::Simulated(backend);
+        let shared = Shared::new(backend, ConnectionLimits::default(), Rc::default());
         let established_sender = shared.established_sender.clone();
         (Self(shared), established_sender)
     }
@@ -260,7 +260,7 @@ impl Shared {
             datagrams,
             established,
             established_sender,
-            failure_logged: Cell::new(None),
+            failure_logged_at: Cell::new(None),
         })
     }
 
@@ -268,10 +268,10 @@ impl Shared {
         spawn(Class::Foreground, named(Work::Quic, future)).detach();
     }
 
-    fn decide(&self, incoming: &Incoming, connections: usize) -> Verdict {
+    fn decide(&self, incoming: &Incoming, connections: usize) -> AdmissionDecision {
         let address = match incoming.remote_address_validated() {
-            true => Address::Proved,
-            false => Address::Claimed,
+            true => Address::Validated,
+            false => Address::Unvalidated,
         };
         self.limits
             .get()
@@ -283,7 +283,7 @@ impl Shared {
         &self,
         incoming: Incoming,
         loopback_config: Arc<ServerConfig>,
-        verdict: Verdict,
+        decision: AdmissionDecision,
     ) {
         let timeout = async {
             sleep(self.limits.get().handshake_timeout).await;
@@ -296,7 +296,7 @@ impl Shared {
         };
         let established = async { accepted?.await };
         match established.or(timeout).await {
-            Ok(connection) if verdict == Verdict::Reject => {
+            Ok(connection) if decision == AdmissionDecision::Reject => {
                 add(&self.counters.rejected, 1);
                 self.reject(&connection);
             }
@@ -319,9 +319,9 @@ impl Shared {
     /// certificate and a client that trusts a different broker.
     fn log_failure(&self, address: SocketAddr, error: &ConnectionError) {
         let now = millrace_runtime::now();
-        let last = self.failure_logged.get();
+        let last = self.failure_logged_at.get();
         if last.is_none_or(|last| now.duration_since(last) >= FAILURE_LOG_INTERVAL) {
-            self.failure_logged.set(Some(now));
+            self.failure_logged_at.set(Some(now));
             tracing::info!(%address, %error, "a handshake failed");
         }
     }
@@ -338,17 +338,17 @@ impl Shared {
 async fn admit(shared: Rc<Shared>, quic: Quic) {
     while let Some(incoming) = quic.endpoint.accept().await {
         match shared.decide(&incoming, quic.endpoint.open_connections()) {
-            Verdict::Postpone => {
+            AdmissionDecision::Postpone => {
                 add(&shared.counters.postponed, 1);
                 incoming.ignore();
             }
-            Verdict::Retry => {
+            AdmissionDecision::Retry => {
                 add(&shared.counters.retried, 1);
                 incoming
                     .retry()
                     .expect("an unvalidated address can be sent a retry packet");
             }
-            verdict => {
+            decision => {
                 // Count the handshake now, because the next attempt is checked before the task
                 // runs.
                 let handshakes = &shared.counters.handshakes;
@@ -358,7 +358,7 @@ async fn admit(shared: Rc<Shared>, quic: Quic) {
                     Rc::clone(&shared),
                     incoming,
                     loopback_config,
-                    verdict,
+                    decision,
                 ));
             }
         }
@@ -369,9 +369,9 @@ async fn finish_handshake(
     shared: Rc<Shared>,
     incoming: Incoming,
     loopback_config: Arc<ServerConfig>,
-    verdict: Verdict,
+    decision: AdmissionDecision,
 ) {
-    shared.handshake(incoming, loopback_config, verdict).await;
+    shared.handshake(incoming, loopback_config, decision).await;
     let handshakes = &shared.counters.handshakes;
     handshakes.set(handshakes.get() - 1);
 }

@@ -37,7 +37,7 @@ impl SimulatedEndpoint {
         let alive = self.live_connections();
         alive
             .iter()
-            .filter(|connection| connection.lost().is_none())
+            .filter(|connection| connection.close_reason().is_none())
             .count()
     }
 
@@ -56,16 +56,16 @@ impl ShardEndpoint {
     /// If called outside a simulation.
     #[must_use]
     pub fn simulated(port: u16, name: Option<&str>) -> Self {
-        let carrier = Rc::new(SimulatedEndpoint::default());
-        let (endpoint, established_sender) = Self::of_simulated(Rc::clone(&carrier));
+        let backend = Rc::new(SimulatedEndpoint::default());
+        let (endpoint, established_sender) = Self::from_simulated(Rc::clone(&backend));
         let listener = listen(port, Transport::Quic, name.map(Into::into));
         let counters = Rc::clone(endpoint.counters());
         let (open, closed) = flume::bounded(0);
-        carrier.open.replace(Some(open));
+        backend.open.replace(Some(open));
         let accepting = async move {
             loop {
                 let connection = listener.accept().await;
-                carrier
+                backend
                     .connections
                     .borrow_mut()
                     .push(connection.downgrade());

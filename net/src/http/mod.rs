@@ -112,7 +112,7 @@ pub struct HttpRequest {
     /// The value of the `Accept` header; empty if there is none.
     pub accept: String,
     /// The client's address; `None` if the connection has already closed.
-    pub from: Option<IpAddr>,
+    pub client_address: Option<IpAddr>,
     /// Whether the request came over TLS.
     pub is_encrypted: bool,
     /// The client's verified certificate in DER, if it presented one.
@@ -169,7 +169,7 @@ where
         limits,
         handler,
         connections: Cell::new(0),
-        handshake_logged: Cell::new(None),
+        handshake_logged_at: Cell::new(None),
     });
     let mut overflow = VecDeque::new();
     loop {
@@ -215,7 +215,7 @@ struct Server<H> {
     limits: HttpLimits,
     handler: H,
     connections: Cell<usize>,
-    handshake_logged: Cell<Option<Instant>>,
+    handshake_logged_at: Cell<Option<Instant>>,
 }
 
 impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
@@ -243,7 +243,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         identity: Option<TcpIdentity>,
         admission: Admission,
     ) {
-        let from = stream.peer_addr().ok().map(|peer| peer.ip().to_canonical());
+        let address = stream.peer_addr().ok().map(|peer| peer.ip().to_canonical());
         let accepted = HyperStream::accept(stream, self.limits.idle_timeout, identity);
         let timeout = async {
             sleep(self.limits.head_timeout).await;
@@ -251,24 +251,28 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         };
         let stream = match accepted.or(timeout).await {
             Ok(stream) => stream,
-            Err(error) => return self.log_failure(&error, from),
+            Err(error) => return self.log_failure(&error, address),
         };
         let lifetime = async {
             sleep(self.limits.lifetime).await;
             Ok(())
         };
-        if let Err(error) = self.connection(stream, from, admission).or(lifetime).await {
+        if let Err(error) = self
+            .connection(stream, address, admission)
+            .or(lifetime)
+            .await
+        {
             tracing::debug!(%error, "an HTTP connection ended");
         }
     }
 
     /// Logs why a connection ended before its first request.
     fn log_failure(&self, error: &io::Error, address: Option<IpAddr>) {
-        let logged = self.handshake_logged.get();
+        let logged = self.handshake_logged_at.get();
         let is_due =
             logged.is_none_or(|at| millrace_runtime::elapsed(at) >= HANDSHAKE_LOG_INTERVAL);
         if error.kind() == io::ErrorKind::InvalidData && is_due {
-            self.handshake_logged.set(Some(millrace_runtime::now()));
+            self.handshake_logged_at.set(Some(millrace_runtime::now()));
             tracing::info!(%error, ?address, "a TLS handshake failed on the HTTP port");
         } else {
             tracing::debug!(%error, ?address, "an HTTP connection ended before its first request");
@@ -278,12 +282,12 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
     fn connection(
         self: &Rc<Self>,
         stream: HyperStream,
-        from: Option<IpAddr>,
+        address: Option<IpAddr>,
         admission: Admission,
     ) -> impl Future<Output = hyper::Result<()>> + use<H> {
         let server = Rc::clone(self);
         let peer = Peer {
-            address: from,
+            address,
             admission,
             is_encrypted: stream.is_encrypted(),
             certificate: stream.client_certificate(),
@@ -319,29 +323,29 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         if let Some(cookie) = head.headers.get_mut(COOKIE) {
             cookie.set_sensitive(true);
         }
-        let requested = HttpRequest {
+        let http_request = HttpRequest {
             method: head.method,
             path: head.uri.path().to_owned(),
             query: head.uri.query().unwrap_or_default().to_owned(),
-            accept: accept(&head.headers),
-            from: peer.address,
+            accept: accept_header(&head.headers),
+            client_address: peer.address,
             is_encrypted: peer.is_encrypted,
             certificate: peer.certificate,
             authorization: authorization.map(|value| Secret::new(value.as_bytes().to_vec())),
             body,
             headers: head.headers,
         };
-        (self.handler)(requested).await.into_response()
+        (self.handler)(http_request).await.into_response()
     }
 
     fn rejection(&self, request: &Request<Incoming>) -> Option<Reply> {
         let (method, path) = (request.method(), request.uri().path());
-        let reads = [Method::GET, Method::HEAD].contains(method);
-        let changes = [Method::POST, Method::PATCH, Method::DELETE].contains(method);
+        let is_read = [Method::GET, Method::HEAD].contains(method);
+        let is_mutation = [Method::POST, Method::PATCH, Method::DELETE].contains(method);
         let mut mutable_paths = self.limits.mutable_paths.iter();
-        match mutable_paths.any(|begin| path.starts_with(begin)) {
-            _ if reads => None,
-            true if changes => None,
+        match mutable_paths.any(|prefix| path.starts_with(prefix)) {
+            _ if is_read => None,
+            true if is_mutation => None,
             true => {
                 let allowed = "GET, HEAD, POST, PATCH, DELETE";
                 let rejection =
@@ -390,7 +394,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
 }
 
 /// Joins the values of all `Accept` headers.
-fn accept(headers: &HeaderMap) -> String {
+fn accept_header(headers: &HeaderMap) -> String {
     let values = headers.get_all(ACCEPT).into_iter();
     let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
     values.join(",")

@@ -58,10 +58,10 @@ impl Reply {
     #[must_use]
     pub fn streamed(
         content_type: &'static str,
-        pieces: impl Stream<Item = Bytes> + 'static,
+        chunks: impl Stream<Item = Bytes> + 'static,
     ) -> Self {
         Self {
-            body: Body::Streamed(Box::pin(pieces)),
+            body: Body::Streamed(Box::pin(chunks)),
             ..Self::new(StatusCode::OK, content_type, Bytes::new())
         }
     }
@@ -101,7 +101,7 @@ impl Reply {
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Buffered(body) => f.debug_tuple("Whole").field(body).finish(),
+            Self::Buffered(body) => f.debug_tuple("Buffered").field(body).finish(),
             Self::Streamed(_) => f.write_str("Streamed"),
         }
     }
@@ -117,9 +117,9 @@ impl hyper::body::Body for Body {
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         match &mut *self {
             Self::Buffered(body) => Pin::new(body).poll_frame(cx),
-            Self::Streamed(pieces) => {
-                let next = pieces.as_mut().poll_next(cx);
-                next.map(|piece| piece.map(|piece| Ok(Frame::data(piece))))
+            Self::Streamed(chunks) => {
+                let next = chunks.as_mut().poll_next(cx);
+                next.map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
             }
         }
     }

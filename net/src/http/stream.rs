@@ -2,7 +2,7 @@
 
 use crate::runtime::ThreadBound;
 use crate::tcp::WRITE_RETRY_DELAY;
-use crate::tls::{TcpIdentity, is_brokers};
+use crate::tls::{TcpIdentity, is_broker_certificate};
 use bytes::Bytes;
 use futures_lite::future::poll_fn;
 use futures_lite::ready;
@@ -70,7 +70,7 @@ impl HyperStream {
     /// Returns the client's verified certificate. Broker certificates are excluded.
     pub(super) fn client_certificate(&self) -> Option<Bytes> {
         let certificate = self.tls.as_ref()?.peer_certificates()?.first()?;
-        (!is_brokers(certificate)).then(|| Bytes::copy_from_slice(certificate))
+        (!is_broker_certificate(certificate)).then(|| Bytes::copy_from_slice(certificate))
     }
 }
 
@@ -204,9 +204,9 @@ impl Socket {
                     }
                     ready!(wait(self, cx));
                 }
-                moved => {
+                result => {
                     self.idle_timer = millrace_runtime::sleep(self.timeout);
-                    return Poll::Ready(moved);
+                    return Poll::Ready(result);
                 }
             }
         }

@@ -8,7 +8,7 @@ use quinn::udp::{EcnCodepoint, RecvMeta};
 
 use super::arrivals;
 use super::socket::RECEIVE_BATCH;
-use crate::bind::plain;
+use crate::bind::canonical_addr;
 use crate::timestamp::{Clocks, ControlBuffer, control};
 
 /// Receives up to [`RECEIVE_BATCH`] messages, records their arrival and returns their number.
@@ -94,7 +94,7 @@ fn address(name: &libc::sockaddr_in6) -> SocketAddr {
         return SocketAddr::from((name.sin6_flowinfo.to_ne_bytes(), port));
     }
     let ip = Ipv6Addr::from(name.sin6_addr.s6_addr);
-    plain(SocketAddrV6::new(ip, port, name.sin6_flowinfo, name.sin6_scope_id).into())
+    canonical_addr(SocketAddrV6::new(ip, port, name.sin6_flowinfo, name.sin6_scope_id).into())
 }
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ struct Inner {
     peer_addresses: PeerAddresses,
     state: UdpSocketState,
     /// The event to wait for before the next receive.
-    waiting: RefCell<Option<Waiting>>,
+    waiting: RefCell<Option<WaitEvent>>,
     time_slice: RefCell<TimeSlice>,
     /// The cost of the messages received since the last yield or wait.
     received: Cell<usize>,
@@ -110,12 +110,12 @@ struct Inner {
 }
 
 /// The event that an empty socket waits for.
-enum Waiting {
+enum WaitEvent {
     Readable(millrace_runtime::Ready),
     Backoff(Sleep),
 }
 
-impl Waiting {
+impl WaitEvent {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self {
             Self::Readable(readable) => Pin::new(readable).poll(cx),
@@ -325,7 +325,7 @@ impl Inner {
             };
             match received {
                 Ok(count) => {
-                    self.arrived(millrace_runtime::now());
+                    self.record_arrival(millrace_runtime::now());
                     self.record_transfer(metas[..count].iter().map(|meta| meta.len).sum());
                     self.count_received(&metas[..count]);
                     if count < batch {
@@ -337,7 +337,7 @@ impl Inner {
                         retained => return Poll::Ready(retained),
                     }
                 }
-                Err(error) => *waiting = self.after(&error),
+                Err(error) => *waiting = self.wait_after_error(&error),
             }
         }
         cx.waker().wake_by_ref();
@@ -345,26 +345,26 @@ impl Inner {
     }
 
     /// Returns the event to wait for after a failed receive.
-    fn after(&self, error: &io::Error) -> Option<Waiting> {
+    fn wait_after_error(&self, error: &io::Error) -> Option<WaitEvent> {
         match error.kind() {
             io::ErrorKind::Interrupted => None,
             io::ErrorKind::WouldBlock => Some(self.readable()),
             _ => {
                 add(&self.counters.receive_errors, 1);
                 tracing::debug!(%error, "receiving datagrams failed; trying again");
-                Some(Waiting::Backoff(millrace_runtime::sleep(ERROR_BACKOFF)))
+                Some(WaitEvent::Backoff(millrace_runtime::sleep(ERROR_BACKOFF)))
             }
         }
     }
 
     /// Waits for the next datagram. Spins if one is expected soon and little data was exchanged.
-    fn readable(&self) -> Waiting {
+    fn readable(&self) -> WaitEvent {
         if Spinner::is_small_transfer(self.transferred_bytes.take()) {
             let estimate = self.wait_estimate.next().unwrap_or_default();
             self.spinner
                 .expect_within(estimate.max(self.spinner.spin()));
         }
-        Waiting::Readable(millrace_runtime::readable(self.socket.as_raw_fd()))
+        WaitEvent::Readable(millrace_runtime::readable(self.socket.as_raw_fd()))
     }
 
     fn count_received(&self, metas: &[RecvMeta]) {
@@ -378,7 +378,7 @@ impl Inner {
     }
 
     /// Updates the wait estimate when datagrams arrive.
-    fn arrived(&self, now: Instant) {
+    fn record_arrival(&self, now: Instant) {
         let before = self.last_active.replace(now);
         self.wait_estimate.record_wait(now.duration_since(before));
     }

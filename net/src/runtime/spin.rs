@@ -16,7 +16,7 @@ pub struct Spinner {
 }
 
 impl Spinner {
-    /// Keeps the executor awake for `spin` after each [`Spinner::active`]. Zero disables spinning.
+    /// Keeps the executor awake for `spin` after each [`Spinner::record_activity`]. Zero disables spinning.
     #[must_use]
     pub fn new(spin: Duration) -> Self {
         Self { spin }
@@ -35,7 +35,7 @@ impl Spinner {
     }
 
     /// Spins for the default time, because more activity is likely to follow.
-    pub fn active(self) {
+    pub fn record_activity(self) {
         self.expect_within(self.spin);
     }
 

@@ -20,7 +20,7 @@ pub struct TimeSlice {
     /// The start of the current slice.
     started_at: Option<Instant>,
     /// Set while the task is yielding.
-    round: Option<YieldToAll>,
+    pending_yield: Option<YieldToAll>,
 }
 
 impl TimeSlice {
@@ -31,19 +31,19 @@ impl TimeSlice {
 
     /// Returns `Ready` while the slice lasts. Once it has expired, yields to all other tasks first.
     pub fn poll_proceed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.round.is_none() {
+        if self.pending_yield.is_none() {
             if !millrace_runtime::is_over(
                 *self.started_at.get_or_insert_with(millrace_runtime::now),
                 TIME_SLICE,
             ) {
                 return Poll::Ready(());
             }
-            self.round = Some(millrace_runtime::yield_to_all());
+            self.pending_yield = Some(millrace_runtime::yield_to_all());
         }
-        if let Some(round) = &mut self.round {
-            ready!(Pin::new(round).poll(cx));
+        if let Some(pending_yield) = &mut self.pending_yield {
+            ready!(Pin::new(pending_yield).poll(cx));
         }
-        self.round = None;
+        self.pending_yield = None;
         self.started_at = Some(millrace_runtime::now());
         Poll::Ready(())
     }
@@ -54,7 +54,7 @@ impl TimeSlice {
     }
 
     /// Awaits a future, and ends the slice if it is not immediately ready.
-    pub async fn awaiting<T>(&mut self, future: impl Future<Output = T>) -> T {
+    pub async fn wait_for<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         poll_fn(|cx| {
             let outcome = future.as_mut().poll(cx);

@@ -15,11 +15,11 @@ use std::time::Instant;
 #[derive(Debug)]
 pub(super) struct ShardTimer {
     deadline: Instant,
-    registered: ThreadBound<Option<Registered>>,
+    registration: ThreadBound<Option<Registration>>,
 }
 
 #[derive(Debug)]
-struct Registered {
+struct Registration {
     /// Held because dropping it cancels the timer.
     _timer: millrace_runtime::Sleep,
     at: Instant,
@@ -30,7 +30,7 @@ impl ShardTimer {
     pub(super) fn new(deadline: Instant) -> Self {
         Self {
             deadline,
-            registered: ThreadBound::new(None),
+            registration: ThreadBound::new(None),
         }
     }
 }
@@ -44,23 +44,23 @@ impl AsyncTimer for ShardTimer {
         let now = millrace_runtime::now();
         let deadline = self.deadline;
         if now >= deadline {
-            *self.registered = None;
+            *self.registration = None;
             return Poll::Ready(());
         }
         if self
-            .registered
+            .registration
             .as_ref()
             .is_some_and(|registration| registration.covers(deadline, now, cx.waker()))
         {
             return Poll::Pending;
         }
-        *self.registered = None;
+        *self.registration = None;
         let mut timer = millrace_runtime::Sleep::until(deadline);
         match Pin::new(&mut timer).poll(cx) {
             Poll::Ready(_) => Poll::Ready(()),
             Poll::Pending => {
                 let waker = cx.waker().clone();
-                *self.registered = Some(Registered {
+                *self.registration = Some(Registration {
                     _timer: timer,
                     at: deadline,
                     waker,
@@ -71,7 +71,7 @@ impl AsyncTimer for ShardTimer {
     }
 }
 
-impl Registered {
+impl Registration {
     /// Whether this will wake `waker` in the future and no later than `deadline`.
     fn covers(&self, deadline: Instant, now: Instant, waker: &Waker) -> bool {
         now < self.at && self.at <= deadline && self.waker.will_wake(waker)

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_long_transmits_start_no_gso_batch() {
+    fn short_and_long_transmits_start_no_train() {
         let mut train = Train::default();
         assert!(!push(&mut train, 1, SIZE, None));
         assert!(!push(&mut train, 1, FULL - 1, Some(SIZE)));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gso_batch_stays_within_the_kernel_limits() {
+    fn a_train_stays_within_the_kernel_limits() {
         for (size, transmits) in [(SIZE, 4), (100, 6)] {
             let (mut train, len) = (Train::default(), MAX_TRAIN_PACKETS * size);
             while push(&mut train, 1, len, Some(size)) {}
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gso_batch_is_kept_while_the_send_buffer_is_full() {
+    fn a_train_is_kept_while_the_send_buffer_is_full() {
         let mut train = Train::default();
         assert!(push(&mut train, 1, FULL, Some(SIZE)));
         assert_eq!(train.flush(|_| Err(())), Err(()));

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The maximum wait as a multiple of the executor's spin time. The default gives 0.4 ms, enough for
 /// a durable write of a few blocks to flash or for a response from a local client. Spinning longer
 /// costs more than sleeping.
-const SPINS: u32 = 4;
+const MAX_WAIT_FACTOR: u32 = 4;
 
 /// Each wait has a weight of 1/`WEIGHT` in the moving average, so one long wait has little effect.
 const WEIGHT: u32 = 8;
@@ -27,7 +27,7 @@ impl WaitEstimate {
     #[must_use]
     pub fn new(spin: Duration) -> Self {
         Self {
-            max: spin * SPINS,
+            max: spin * MAX_WAIT_FACTOR,
             average: Cell::new(spin),
         }
     }

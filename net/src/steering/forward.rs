@@ -28,7 +28,7 @@ const FORWARD_QUEUE: usize = 512;
 
 /// A datagram being forwarded to its shard.
 #[derive(Debug)]
-struct Forwarded {
+struct ForwardedDatagram {
     from: SocketAddr,
     to: Option<IpAddr>,
     ecn: Option<EcnCodepoint>,
@@ -40,8 +40,8 @@ struct Forwarded {
 #[derive(Debug)]
 pub struct Forwarding {
     shard: ShardId,
-    incoming: flume::Receiver<Forwarded>,
-    outgoing: Vec<flume::Sender<Forwarded>>,
+    incoming: flume::Receiver<ForwardedDatagram>,
+    outgoing: Vec<flume::Sender<ForwardedDatagram>>,
 }
 
 impl Forwarding {
@@ -104,7 +104,7 @@ pub(crate) struct Route {
 pub(crate) struct ForwardPeers {
     shard: ShardId,
     shards: ShardCount,
-    outgoing: Vec<flume::Sender<Forwarded>>,
+    outgoing: Vec<flume::Sender<ForwardedDatagram>>,
 }
 
 impl ForwardPeers {
@@ -143,7 +143,7 @@ impl ForwardPeers {
         if data.len() > MAX_DATAGRAM_LEN {
             return add(&counters.garbage, 1);
         }
-        let forwarded = Forwarded {
+        let forwarded = ForwardedDatagram {
             from: meta.addr,
             to: meta.dst_ip,
             ecn: meta.ecn,
@@ -159,8 +159,8 @@ impl ForwardPeers {
 /// Forwarded datagrams waiting for this shard's endpoint. The inbox sits between the channel and
 /// the socket so that a receive checks only a plain queue.
 pub(crate) struct ForwardInbox {
-    waiting: RefCell<VecDeque<Forwarded>>,
-    driver: RefCell<Option<Waker>>,
+    waiting: RefCell<VecDeque<ForwardedDatagram>>,
+    waker: RefCell<Option<Waker>>,
     counters: Rc<DatagramCounters>,
 }
 
@@ -168,19 +168,19 @@ impl ForwardInbox {
     fn new(counters: Rc<DatagramCounters>) -> Self {
         Self {
             waiting: RefCell::default(),
-            driver: RefCell::default(),
+            waker: RefCell::default(),
             counters,
         }
     }
 
     /// Registers the task to wake when a datagram arrives.
-    pub(crate) fn register_waker(&self, driver: &Waker) {
-        let mut registered = self.driver.borrow_mut();
+    pub(crate) fn register_waker(&self, waker: &Waker) {
+        let mut registered = self.waker.borrow_mut();
         if !registered
             .as_ref()
-            .is_some_and(|registered| registered.will_wake(driver))
+            .is_some_and(|registered| registered.will_wake(waker))
         {
-            *registered = Some(driver.clone());
+            *registered = Some(waker.clone());
         }
     }
 
@@ -200,20 +200,20 @@ impl ForwardInbox {
         count
     }
 
-    fn put(&self, forwarded: Forwarded) {
+    fn put(&self, forwarded: ForwardedDatagram) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() >= FORWARD_QUEUE {
             return add(&self.counters.dropped_full, 1);
         }
         waiting.push_back(forwarded);
         add(&self.counters.forwarded_in, 1);
-        if let Some(driver) = &*self.driver.borrow() {
-            driver.wake_by_ref();
+        if let Some(waker) = &*self.waker.borrow() {
+            waker.wake_by_ref();
         }
     }
 }
 
-async fn receive(incoming: flume::Receiver<Forwarded>, inbox: Rc<ForwardInbox>) {
+async fn receive(incoming: flume::Receiver<ForwardedDatagram>, inbox: Rc<ForwardInbox>) {
     while let Ok(forwarded) = across(incoming.recv_async()).await {
         inbox.put(forwarded);
     }
@@ -232,7 +232,7 @@ mod tests {
         bytes
     }
 
-    fn peers() -> (ForwardPeers, Vec<flume::Receiver<Forwarded>>) {
+    fn peers() -> (ForwardPeers, Vec<flume::Receiver<ForwardedDatagram>>) {
         let shards = ShardCount::new(2).expect("two");
         let (incoming, mut outgoing): (Vec<_>, Vec<_>) = Forwarding::between(shards)
             .into_iter()
@@ -323,7 +323,7 @@ mod tests {
         for cid in [1, 2, 3] {
             let meta = meta(STRIDE, STRIDE);
             let datagram = Bytes::from(datagram(cid, STRIDE));
-            inbox.put(Forwarded {
+            inbox.put(ForwardedDatagram {
                 from: meta.addr,
                 to: None,
                 ecn: meta.ecn,

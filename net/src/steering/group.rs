@@ -94,7 +94,7 @@ pub fn bind_group(
     let first = first.map_err(fail)?;
     let mut sockets = vec![first.socket];
     for _ in 1..shards.get() {
-        sockets.push(bind_next(first.to, options).map_err(fail)?);
+        sockets.push(bind_next(first.bound_addr, options).map_err(fail)?);
     }
     let steering = steer(&sockets[0], shards, options);
     let buffers = granted_buffers(&sockets).map_err(fail)?;

@@ -102,7 +102,7 @@ impl TcpClient {
 
 fn read(socket: &TcpSocket, buffer: &mut BytesMut) -> io::Result<()> {
     match socket.receive([ReadBuffer {
-        of: buffer,
+        bytes: buffer,
         len: READ_LEN,
     }])? {
         Some(0) => Err(ErrorKind::UnexpectedEof.into()),

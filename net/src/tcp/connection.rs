@@ -88,7 +88,7 @@ impl TcpAcceptor {
                     Err(_) => continue,
                 },
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    time_slice.awaiting(readable(listener.as_raw_fd())).await;
+                    time_slice.wait_for(readable(listener.as_raw_fd())).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -100,25 +100,25 @@ impl TcpAcceptor {
 #[derive(Debug)]
 pub struct ReadBuffer<'a> {
     /// The buffer.
-    pub of: &'a mut BytesMut,
+    pub bytes: &'a mut BytesMut,
     /// The maximum number of bytes to append.
     pub len: usize,
 }
 
 impl ReadBuffer<'_> {
     pub(super) fn spare_len(&self) -> usize {
-        self.len.min(self.of.capacity() - self.of.len())
+        self.len.min(self.bytes.capacity() - self.bytes.len())
     }
 
     pub(super) fn spare(&mut self) -> &mut [MaybeUninit<u8>] {
         let len = self.spare_len();
-        &mut self.of.spare_capacity_mut()[..len]
+        &mut self.bytes.spare_capacity_mut()[..len]
     }
 
     /// Copies as much of `bytes` as fits and returns the number of bytes copied.
     pub(super) fn put(&mut self, bytes: &[u8]) -> usize {
         let len = bytes.len().min(self.spare_len());
-        self.of.extend_from_slice(&bytes[..len]);
+        self.bytes.extend_from_slice(&bytes[..len]);
         self.len -= len;
         len
     }
@@ -138,7 +138,7 @@ pub struct TcpConnection {
     /// Whether the client's last message was large.
     is_bulk: Cell<bool>,
     /// The number of bytes that makes the socket readable (`SO_RCVLOWAT`).
-    min: Cell<usize>,
+    read_threshold: Cell<usize>,
 }
 
 impl TcpConnection {
@@ -159,7 +159,7 @@ impl TcpConnection {
             received: Cell::new(0),
             sent: Cell::new(0),
             is_bulk: Cell::new(false),
-            min: Cell::new(1),
+            read_threshold: Cell::new(1),
         })
     }
 
@@ -241,7 +241,7 @@ impl TcpConnection {
     /// connection is alive.
     #[must_use]
     pub fn traffic(&self) -> u64 {
-        let unread = match self.min.get() {
+        let unread = match self.read_threshold.get() {
             1 => 0,
             _ => self.socket.unread(),
         };
@@ -259,9 +259,9 @@ impl TcpConnection {
     /// Makes room for 1 MiB of unread bytes, unless the buffers were limited. Unlike `SO_RCVBUF`, a
     /// high read threshold is not capped by `net.core.rmem_max` and keeps automatic tuning on.
     pub fn grow_receive_buffer(&self) {
-        let min = self.min.get();
+        let threshold = self.read_threshold.get();
         self.set_read_threshold(1 << 20);
-        self.set_read_threshold(min);
+        self.set_read_threshold(threshold);
     }
 
     /// Returns the bytes received so far.
@@ -295,14 +295,14 @@ impl TcpConnection {
         self.sent.get()
     }
 
-    /// Reads available bytes into the rooms, in order, and returns their number. Returns `None` if
+    /// Reads available bytes into the buffers, in order, and returns their number. Returns `None` if
     /// no data is available and `Some(0)` at end of stream.
     ///
     /// # Errors
     /// The connection is broken.
     ///
     /// # Panics
-    /// If the first room has no space, because the result would look like end of stream.
+    /// If the first buffer has no space, because the result would look like end of stream.
     pub fn try_read<const N: usize>(
         &self,
         buffers: [ReadBuffer<'_>; N],
@@ -362,10 +362,11 @@ impl TcpConnection {
         }
     }
 
-    fn set_read_threshold(&self, min: usize) {
+    fn set_read_threshold(&self, threshold: usize) {
         // If the system call fails, the previous threshold stays in effect.
-        if self.min.get() != min && self.socket.set_min_readable(min).is_ok() {
-            self.min.set(min);
+        if self.read_threshold.get() != threshold && self.socket.set_min_readable(threshold).is_ok()
+        {
+            self.read_threshold.set(threshold);
         }
     }
 
@@ -421,7 +422,7 @@ impl TcpConnection {
 
     fn record_activity(&self, len: usize) {
         if !self.is_bulk.get() && Spinner::is_small_transfer(len) {
-            self.spinner.active();
+            self.spinner.record_activity();
         }
     }
 
@@ -465,11 +466,11 @@ mod tests {
     fn a_connection_reset_before_accept_is_skipped() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let leaving = TcpStream::connect(address).unwrap();
-        SockRef::from(&leaving)
+        let reset_client = TcpStream::connect(address).unwrap();
+        SockRef::from(&reset_client)
             .set_linger(Some(Duration::ZERO))
             .unwrap();
-        drop(leaving);
+        drop(reset_client);
         let client = TcpStream::connect(address).unwrap();
         let acceptor = TcpAcceptor::new(listener, Spinner::new(Duration::ZERO)).unwrap();
         let accepted = async { acceptor.accept().await.unwrap() };

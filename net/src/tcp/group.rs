@@ -54,7 +54,7 @@ fn bind(addr: SocketAddr, shards: ShardCount, families: Families) -> Result<TcpG
     let first = first.map_err(fail)?;
     let mut sockets = vec![first.socket];
     for _ in 1..shards.get() {
-        sockets.push(bind_next(first.to, families).map_err(fail)?);
+        sockets.push(bind_next(first.bound_addr, families).map_err(fail)?);
     }
     // Listen only after all sockets are bound, because adding a socket changes how the kernel
     // distributes connections.
@@ -138,7 +138,7 @@ mod tests {
                     break stream;
                 }
             };
-            let local = crate::bind::plain(accepted.local_addr().unwrap());
+            let local = crate::bind::canonical_addr(accepted.local_addr().unwrap());
             assert_eq!(local, client.peer_addr().unwrap());
         }
     }

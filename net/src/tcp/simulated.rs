@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_runtime::simulated::network::{
-    Call, Incoming, Listener, Outgoing, ReadEnd, Transport, WriteEnd, connect as call, listen,
+    Call, Incoming, Listener, Outgoing, StreamReadError, StreamWriteError, Transport,
+    connect as call, listen,
 };
 
 use super::connection::{ReadBuffer, TcpAcceptor};
@@ -87,7 +88,9 @@ impl Streams {
                     .1
                     .try_read(buffer.spare_len())
                     .map_err(|end| match end {
-                        ReadEnd::Reset(_) | ReadEnd::Lost(_) => ErrorKind::ConnectionReset,
+                        StreamReadError::Reset(_) | StreamReadError::Lost(_) => {
+                            ErrorKind::ConnectionReset
+                        }
                     });
                 match chunk {
                     Ok(Some(bytes)) if !bytes.is_empty() => {
@@ -107,8 +110,8 @@ impl Streams {
         let mut sent = 0;
         for slice in slices {
             let written = self.0.0.try_write(slice).map_err(|end| match end {
-                WriteEnd::Stopped(_) | WriteEnd::Closed => ErrorKind::BrokenPipe,
-                WriteEnd::Lost(_) => ErrorKind::ConnectionReset,
+                StreamWriteError::Stopped(_) | StreamWriteError::Closed => ErrorKind::BrokenPipe,
+                StreamWriteError::Lost(_) => ErrorKind::ConnectionReset,
             })?;
             sent += written;
             if written < slice.len() {

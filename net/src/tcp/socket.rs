@@ -12,7 +12,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 
 use super::connection::ReadBuffer;
 use super::rope::{NO_SLICES, Rope};
-use crate::bind::plain;
+use crate::bind::canonical_addr;
 use crate::timestamp::{Clocks, ControlBuffer};
 
 #[cfg(test)]
@@ -94,9 +94,10 @@ impl TcpSocket {
     /// Returns the local and peer addresses.
     pub(super) fn addresses(&self) -> io::Result<(SocketAddr, SocketAddr)> {
         match &self.backend {
-            Backend::System(stream) => {
-                Ok((plain(stream.local_addr()?), plain(stream.peer_addr()?)))
-            }
+            Backend::System(stream) => Ok((
+                canonical_addr(stream.local_addr()?),
+                canonical_addr(stream.peer_addr()?),
+            )),
             #[cfg(feature = "simulated")]
             Backend::Simulated(streams) => Ok(streams.addresses()),
         }
@@ -170,7 +171,7 @@ impl TcpSocket {
         }
     }
 
-    /// Reads available bytes into the rooms, in order. Returns `None` if no data is available.
+    /// Reads available bytes into the buffers, in order. Returns `None` if no data is available.
     pub(super) fn receive<const N: usize>(
         &self,
         mut buffers: [ReadBuffer<'_>; N],
@@ -195,7 +196,7 @@ impl TcpSocket {
         // only within it.
         let read =
             unsafe { libc::recvmsg(stream.as_raw_fd(), &raw mut message, libc::MSG_DONTWAIT) };
-        let Some(read) = outcome(read)? else {
+        let Some(read) = byte_count(read)? else {
             return Ok(None);
         };
         // SAFETY: the kernel has just filled in the message, and `control` is live.
@@ -205,8 +206,8 @@ impl TcpSocket {
         for buffer in buffers {
             let filled = remaining.min(buffer.spare_len());
             // SAFETY: the kernel has just initialized this many bytes of spare capacity, filling
-            // the rooms in order.
-            unsafe { buffer.of.advance_mut(filled) };
+            // the buffers in order.
+            unsafe { buffer.bytes.advance_mut(filled) };
             remaining -= filled;
         }
         Ok(Some(read))
@@ -337,14 +338,14 @@ impl TcpSocket {
         SENDS.set(SENDS.get() + 1);
         let flags = flags | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         // SAFETY: the message points to slices of live memory.
-        outcome(unsafe { libc::sendmsg(stream.as_raw_fd(), &raw const message, flags) })
+        byte_count(unsafe { libc::sendmsg(stream.as_raw_fd(), &raw const message, flags) })
     }
 }
 
 /// Converts a system call's result to a byte count, or `None` if it would block.
-fn outcome(moved: isize) -> io::Result<Option<usize>> {
-    if let Ok(moved) = usize::try_from(moved) {
-        return Ok(Some(moved));
+fn byte_count(result: isize) -> io::Result<Option<usize>> {
+    if let Ok(result) = usize::try_from(result) {
+        return Ok(Some(result));
     }
     let error = io::Error::last_os_error();
     match error.kind() {

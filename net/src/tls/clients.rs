@@ -49,7 +49,7 @@ pub(super) struct ClientVerifier {
     client_auth: ClientAuth,
     /// The latest expiry of a trusted certificate, in Unix seconds. During a CA rotation that is
     /// the new CA's.
-    pub(super) end: i64,
+    pub(super) expiry: i64,
 }
 
 /// The state of the name constraints of a valid chain.
@@ -67,11 +67,11 @@ impl ClientVerifier {
         path: &Path,
         client_auth: ClientAuth,
     ) -> Result<Self, TlsError> {
-        let (mut anchors, mut subjects, mut end) = (Vec::new(), Vec::new(), None);
+        let (mut anchors, mut subjects, mut expiry) = (Vec::new(), Vec::new(), None);
         let mut non_issuers = Vec::new();
         for der in &trusted {
             let certificate = Certificate::parse(der).map_err(malformed(path))?;
-            end = end.max(Some(validity(der).map_err(malformed(path))?.not_after));
+            expiry = expiry.max(Some(validity(der).map_err(malformed(path))?.not_after));
             subjects.push(certificate.subject().to_vec());
             if certificate.is_ca() {
                 let anchor = webpki::anchor_from_trusted_cert(der).map_err(|error| {
@@ -82,7 +82,7 @@ impl ClientVerifier {
                 non_issuers.push(certificate.subject().to_vec());
             }
         }
-        let end = end.ok_or_else(|| TlsError::content(path, "no certificate in it"))?;
+        let expiry = expiry.ok_or_else(|| TlsError::content(path, "no certificate in it"))?;
         subjects.sort_unstable();
         subjects.dedup();
         // Each name has a length prefix of two bytes.
@@ -95,7 +95,7 @@ impl ClientVerifier {
             non_issuers,
             hints: subjects.into_iter().map(DistinguishedName::from).collect(),
             client_auth,
-            end,
+            expiry,
         })
     }
 
@@ -125,12 +125,15 @@ impl ClientVerifier {
     ) -> Result<Constraints, webpki::Error> {
         let end_entity = certificate.end_entity(dns_name);
         let der = CertificateDer::from(&end_entity.der[..]);
-        let algorithms = ALGORITHMS.all.iter().map(|algorithm| OverOriginal {
-            algorithm: *algorithm,
-            reencoded: &end_entity.signed,
-            original: certificate.signed(),
-        });
-        let algorithms: Vec<OverOriginal<'_>> = algorithms.collect();
+        let algorithms = ALGORITHMS
+            .all
+            .iter()
+            .map(|algorithm| OriginalBytesVerifier {
+                algorithm: *algorithm,
+                reencoded: &end_entity.signed,
+                original: certificate.signed(),
+            });
+        let algorithms: Vec<OriginalBytesVerifier<'_>> = algorithms.collect();
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
             algorithms.iter().map(|it| it as _).collect();
         let parsed = EndEntityCert::try_from(&der)?;
@@ -150,7 +153,7 @@ impl ClientVerifier {
     }
 
     /// Converts the error of a chain, and points out a trusted issuer that is not a CA.
-    fn explain(&self, error: webpki::Error, client: &Certificate<'_>) -> Error {
+    fn convert_chain_error(&self, error: webpki::Error, client: &Certificate<'_>) -> Error {
         let is_listed = client.issuer() != client.subject()
             && self.non_issuers.iter().any(|it| it == client.issuer());
         match error {
@@ -193,7 +196,7 @@ impl ClientCertVerifier for ClientVerifier {
             true => check_period(der, now)?,
             false => self
                 .verify_chain(&certificate, intermediates, now)
-                .map_err(|error| self.explain(error, &certificate))?,
+                .map_err(|error| self.convert_chain_error(error, &certificate))?,
         }
         if !certificate.allows_client_authentication() {
             return Err(rejection(
@@ -234,13 +237,13 @@ pub(super) fn reencode(der: &[u8]) -> Result<CertificateDer<'static>, Error> {
 
 /// Verifies the signature of a re-encoded certificate over the original, and all others unchanged.
 #[derive(Debug)]
-struct OverOriginal<'a> {
+struct OriginalBytesVerifier<'a> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,
     reencoded: &'a [u8],
     original: &'a [u8],
 }
 
-impl SignatureVerificationAlgorithm for OverOriginal<'_> {
+impl SignatureVerificationAlgorithm for OriginalBytesVerifier<'_> {
     fn verify_signature(
         &self,
         public_key: &[u8],

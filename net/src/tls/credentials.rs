@@ -33,7 +33,7 @@ pub(super) struct Credentials {
     pub(super) path: PathBuf,
     pub(super) fingerprint: Fingerprint,
     /// The certificate's expiry, in Unix seconds.
-    pub(super) end: i64,
+    pub(super) expiry: i64,
     /// The private key as an HMAC key.
     secret: hmac::Key,
 }
@@ -47,8 +47,8 @@ impl Credentials {
                 key_password,
             } => {
                 let chain = read_chain(certificate)?;
-                let opened = pem_key(&read(key)?, key, key_password.as_ref())?;
-                Self::new(chain, certificate, &opened, key)
+                let private_key = pem_key(&read(key)?, key, key_password.as_ref())?;
+                Self::new(chain, certificate, &private_key, key)
             }
             KeySource::Store {
                 path,
@@ -58,8 +58,9 @@ impl Credentials {
                 let bytes = read(path)?;
                 let store = parse(&bytes, path, password.as_ref(), "ssl.keystore.password")?;
                 let entry = single_key(store, Format::detect(&bytes), path)?;
-                let opened = open(entry.key, path, key_password.as_ref().or(password.as_ref()))?;
-                Self::new(entry.chain, path, &opened, path)
+                let private_key =
+                    decrypt(entry.key, path, key_password.as_ref().or(password.as_ref()))?;
+                Self::new(entry.chain, path, &private_key, path)
             }
             KeySource::InlinePem {
                 certificate,
@@ -68,8 +69,9 @@ impl Credentials {
             } => {
                 let (path, key_path) = (Path::new(INLINE_CHAIN), Path::new(INLINE_KEY));
                 let chain = pem_chain(certificate.as_bytes(), path)?;
-                let opened = pem_key(key.expose().as_bytes(), key_path, key_password.as_ref())?;
-                Self::new(chain, path, &opened, key_path)
+                let private_key =
+                    pem_key(key.expose().as_bytes(), key_path, key_password.as_ref())?;
+                Self::new(chain, path, &private_key, key_path)
             }
         }
     }
@@ -105,7 +107,7 @@ impl Credentials {
         Ok(Self {
             path: path.to_owned(),
             fingerprint: Fingerprint(fingerprint.expect("SHA-256 is 32 bytes")),
-            end: validity(first).map_err(malformed(path))?.not_after,
+            expiry: validity(first).map_err(malformed(path))?.not_after,
             secret: hmac::Key::new(hmac::HMAC_SHA256, key.secret_der()),
             key: Arc::new(CertifiedKey::new(chain, signer)),
         })
@@ -135,7 +137,7 @@ impl Credentials {
     }
 
     /// Returns a function that wraps a rustls error in a [`TlsError`].
-    pub(super) fn unusable(&self) -> impl FnOnce(rustls::Error) -> TlsError + use<> {
+    pub(super) fn error_mapper(&self) -> impl FnOnce(rustls::Error) -> TlsError + use<> {
         let path = self.path.clone();
         |source| TlsError::Unusable { path, source }
     }
@@ -151,8 +153,8 @@ pub(super) fn read_trusted(
             let bytes = read(path)?;
             let store = parse(&bytes, path, password.as_ref(), "ssl.truststore.password")?;
             let mut trusted = store.trusted;
-            let of_keys = store.keys.into_iter();
-            trusted.extend(of_keys.filter_map(|entry| entry.chain.into_iter().next()));
+            let key_entries = store.keys.into_iter();
+            trusted.extend(key_entries.filter_map(|entry| entry.chain.into_iter().next()));
             Ok((trusted, path.as_path()))
         }
         TrustSource::InlinePem(text) => {
@@ -199,7 +201,7 @@ fn pem_key(
         let reason = "no private key (BEGIN PRIVATE KEY) in it";
         return Err(TlsError::content(path, reason));
     };
-    open(entry.key, path, password)
+    decrypt(entry.key, path, password)
 }
 
 fn parse_pem(bytes: &[u8], path: &Path) -> Result<Store, TlsError> {
@@ -265,7 +267,7 @@ fn single_key(mut store: Store, format: Format, path: &Path) -> Result<KeyEntry,
     Err(TlsError::content(path, reason))
 }
 
-fn open(
+fn decrypt(
     key: StoredKey,
     path: &Path,
     password: Option<&Password>,
@@ -285,7 +287,7 @@ fn open(
              `openssl pkcs8 -topk8 -v2 aes-256-cbc -in KEY -out key.pem`"
         ),
     };
-    key.open(password.map(Password::expose))
+    key.decrypt(password.map(Password::expose))
         .map_err(|error| TlsError::content(path, describe(error)))
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Credential {
     /// The same as `over_quic`, unless native clients cannot verify the configured certificate.
     pub(super) over_tcp: Credentials,
     pub(super) for_peers: Option<PeerCertificate>,
-    pub(super) clients: Arc<dyn ClientCertVerifier>,
+    pub(super) client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
 /// A derived certificate, for callers that already know what it was derived from.
@@ -39,12 +39,15 @@ pub(super) struct PeerCertificate {
 
 impl Credential {
     /// Presents one certificate to every caller.
-    pub(super) fn new(credentials: Credentials, clients: Arc<dyn ClientCertVerifier>) -> Self {
+    pub(super) fn new(
+        credentials: Credentials,
+        client_verifier: Arc<dyn ClientCertVerifier>,
+    ) -> Self {
         Self {
             over_quic: credentials.clone(),
             over_tcp: credentials,
             for_peers: None,
-            clients,
+            client_verifier,
         }
     }
 
@@ -69,20 +72,20 @@ impl CurrentCredential {
         Self(RwLock::new(Arc::new(credential)))
     }
 
-    pub(super) fn now(&self) -> Arc<Credential> {
+    pub(super) fn load(&self) -> Arc<Credential> {
         // The lock guards a single assignment, which cannot panic.
         let current = self.0.read().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(&current)
     }
 
-    pub(super) fn exchange(&self, credential: Arc<Credential>) {
+    pub(super) fn replace(&self, credential: Arc<Credential>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = credential;
     }
 }
 
 impl ResolvesServerCert for CurrentCredential {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let current = self.now();
+        let current = self.load();
         let key = current.key_for_peer(&hello);
         Some(Arc::clone(key.unwrap_or(&current.over_quic.key)))
     }
@@ -90,11 +93,11 @@ impl ResolvesServerCert for CurrentCredential {
 
 impl ClientCertVerifier for CurrentCredential {
     fn offer_client_auth(&self) -> bool {
-        self.now().clients.offer_client_auth()
+        self.load().client_verifier.offer_client_auth()
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.now().clients.client_auth_mandatory()
+        self.load().client_verifier.client_auth_mandatory()
     }
 
     /// Returns no hints, because they would have to outlive a replacement and peers have only one
@@ -106,11 +109,11 @@ impl ClientCertVerifier for CurrentCredential {
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let clients = &self.now().clients;
-        clients.verify_client_cert(certificate, others, now)
+        let verifier = &self.load().client_verifier;
+        verifier.verify_client_cert(certificate, intermediates, now)
     }
 
     fn verify_tls12_signature(
@@ -119,8 +122,8 @@ impl ClientCertVerifier for CurrentCredential {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let clients = &self.now().clients;
-        clients.verify_tls12_signature(message, certificate, signature)
+        let verifier = &self.load().client_verifier;
+        verifier.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -129,11 +132,11 @@ impl ClientCertVerifier for CurrentCredential {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let clients = &self.now().clients;
-        clients.verify_tls13_signature(message, certificate, signature)
+        let verifier = &self.load().client_verifier;
+        verifier.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.now().clients.supported_verify_schemes()
+        self.load().client_verifier.supported_verify_schemes()
     }
 }

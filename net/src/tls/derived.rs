@@ -41,7 +41,7 @@ const ORIGIN: &str = "cluster.id";
 
 /// The derived certificates of one broker.
 pub(super) struct DerivedCertificates {
-    pub(super) authority: CertificateDer<'static>,
+    pub(super) ca: CertificateDer<'static>,
     /// Signed by the CA. It contains the broker's [`PeerName`], and therefore the cluster id.
     pub(super) for_peers: Credentials,
     /// Self-signed, and without the cluster id.
@@ -53,9 +53,9 @@ pub(super) struct DerivedCertificates {
 impl DerivedCertificates {
     pub(super) fn derive(name: PeerName, password: Option<&Password>) -> Result<Self, TlsError> {
         let PeerName { broker, cluster } = name;
-        let of_id = hmac::Key::new(hmac::HMAC_SHA256, &cluster.0);
-        let of_password = password.map(|password| derive_password_key(password, cluster));
-        let secret = of_password.as_ref().unwrap_or(&of_id);
+        let id_key = hmac::Key::new(hmac::HMAC_SHA256, &cluster.0);
+        let password_key = password.map(|password| derive_password_key(password, cluster));
+        let secret = password_key.as_ref().unwrap_or(&id_key);
         let token = password.map(|_| hmac::sign(secret, TOKEN_LABEL.as_bytes()));
         let mut params = parameters("Millrace derived CA", &[])?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -66,11 +66,11 @@ impl DerivedCertificates {
         let for_peers = params.signed_by(&peer_key, &ca)?;
 
         // Any caller may see this key, so it must not depend on the password.
-        let server_key = key(&of_id, &format!("millrace derived server {broker}"))?;
+        let server_key = key(&id_key, &format!("millrace derived server {broker}"))?;
         let names = [SERVER_NAME, "localhost", "127.0.0.1", "::1"];
         let for_clients = parameters("Millrace broker", &names)?.self_signed(&server_key)?;
         Ok(Self {
-            authority: ca.der().clone(),
+            ca: ca.der().clone(),
             for_peers: credentials(&for_peers, &peer_key)?,
             for_clients: credentials(&for_clients, &server_key)?,
             token: token.map(|token| token.as_ref().to_vec()),
@@ -129,7 +129,7 @@ mod tests {
     /// A change would split a cluster during a rolling upgrade.
     #[test]
     fn the_name_and_key_of_the_ca_are_fixed() {
-        let ca = derived(None).authority;
+        let ca = derived(None).ca;
         let ca = Certificate::parse(&ca).unwrap();
         assert_eq!(
             hex(ca.subject()),
@@ -150,7 +150,7 @@ mod tests {
             "c009f640a854eb8c77b84009f8d58c15a87ca41d24e0e578b7f632c48aca82a3"
         );
         assert_eq!(
-            hex(Certificate::parse(&derived.authority).unwrap().public_key()),
+            hex(Certificate::parse(&derived.ca).unwrap().public_key()),
             "302a300506032b65700321007ba3c21495e1ad341ecfa152a7d7123566f5b67cfb48813dc7e7e01d77478337"
         );
     }

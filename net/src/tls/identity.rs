@@ -24,7 +24,7 @@ const RESET_KEY_LABEL: &[u8] = b"millrace stateless reset 1";
 const TOKEN_KEY_LABEL: &[u8] = b"millrace retry token 1";
 
 /// A certificate and key, ready for QUIC. Cloning is cheap; give each shard a clone. All clones
-/// present the same certificate, even after [`ServerIdentity::exchange`].
+/// present the same certificate, even after [`ServerIdentity::replace`].
 #[derive(Clone)]
 pub struct ServerIdentity {
     crypto: Arc<QuicServerConfig>,
@@ -56,8 +56,8 @@ impl ServerIdentity {
     /// # Errors
     /// The source cannot be read, decrypted or used.
     pub fn from_source(key: &KeySource) -> Result<Self, TlsError> {
-        let clients = WebPkiClientVerifier::no_client_auth();
-        Self::new(Credential::new(Credentials::load(key)?, clients))
+        let client_verifier = WebPkiClientVerifier::no_client_auth();
+        Self::new(Credential::new(Credentials::load(key)?, client_verifier))
     }
 
     /// Loads the identity of a broker that has no certificate for peers: from `key`, or else from
@@ -88,7 +88,7 @@ impl ServerIdentity {
         let reset_key = credential.over_quic.derive(RESET_KEY_LABEL);
         let token_key = credential.over_quic.derive(TOKEN_KEY_LABEL);
         let token_key = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(token_key.as_ref());
-        let unusable = credential.over_quic.unusable();
+        let unusable = credential.over_quic.error_mapper();
         let current = Arc::new(CurrentCredential::new(credential));
         Ok(Self {
             crypto: Arc::new(quic_config(&current).map_err(unusable)?),
@@ -100,13 +100,13 @@ impl ServerIdentity {
 
     /// Returns an identity that presents the certificates of `other` to clients, and treats peers
     /// as this one does.
-    pub(super) fn presenting(&self, other: &Self) -> Self {
+    pub(super) fn with_client_facing(&self, other: &Self) -> Self {
         let (current, other_credential) = (self.current(), other.current());
         let credential = Arc::new(CurrentCredential::new(Credential {
             over_quic: other_credential.over_quic.clone(),
             over_tcp: other_credential.over_tcp.clone(),
             for_peers: current.for_peers.clone(),
-            clients: Arc::clone(&current.clients),
+            client_verifier: Arc::clone(&current.client_verifier),
         }));
         let crypto =
             quic_config(&credential).expect("both identities were built with this provider");
@@ -119,8 +119,8 @@ impl ServerIdentity {
 
     /// Switches all clones to the certificate of `other`, starting with the next handshake. The
     /// derived keys stay until restart, because current clients hold tokens made with them.
-    pub fn exchange(&self, other: &Self) {
-        self.credential.exchange(other.credential.now());
+    pub fn replace(&self, other: &Self) {
+        self.credential.replace(other.credential.load());
     }
 
     /// Checks that the certificate is currently valid, for clients that check dates.
@@ -138,8 +138,8 @@ impl ServerIdentity {
 
     /// Returns the expiry of the certificate, in Unix seconds.
     #[must_use]
-    pub fn end(&self) -> i64 {
-        self.current().over_tcp.end
+    pub fn expiry(&self) -> i64 {
+        self.current().over_tcp.expiry
     }
 
     /// Returns the fingerprint that native clients pin.
@@ -151,12 +151,12 @@ impl ServerIdentity {
     /// Returns the path of the file with the certificate that native clients are presented. For
     /// inline PEM text it is the name of the setting.
     #[must_use]
-    pub fn certificate(&self) -> PathBuf {
+    pub fn certificate_path(&self) -> PathBuf {
         self.current().over_quic.path.clone()
     }
 
     pub(super) fn current(&self) -> Arc<Credential> {
-        self.credential.now()
+        self.credential.load()
     }
 
     pub(crate) fn crypto(&self) -> Arc<QuicServerConfig> {
@@ -177,7 +177,7 @@ impl fmt::Debug for ServerIdentity {
         let mut debug = f.debug_struct("ServerIdentity");
         debug
             .field("fingerprint", &self.fingerprint())
-            .field("certificate", &self.certificate());
+            .field("certificate", &self.certificate_path());
         debug.finish_non_exhaustive()
     }
 }

@@ -43,7 +43,7 @@ pub use identity::ServerIdentity;
 pub use options::{ClientAuth, KeySource, Password, TlsOptions, TlsVersion, TrustSource};
 pub use outgoing::ClientTls;
 pub use over_tcp::{CertificateExpiry, TcpIdentity};
-pub(crate) use over_tcp::{ServerNameCell, is_brokers};
+pub(crate) use over_tcp::{ServerNameCell, is_broker_certificate};
 pub use peers::{PeerFault, PeerFiles, PeerIdentity, authenticated_peer};
 pub use validity::certificate_expiries;
 
@@ -76,7 +76,7 @@ pub enum TlsError {
         /// A description of the problem.
         what: String,
     },
-    /// A setting cannot be obeyed.
+    /// A setting cannot be applied.
     #[error("{name}: {what}")]
     Setting {
         /// Kafka's name of the setting.

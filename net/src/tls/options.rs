@@ -203,8 +203,8 @@ impl TlsOptions {
     /// Returns the files that loading reads.
     #[must_use]
     pub fn files(&self) -> Vec<&Path> {
-        let of_key = self.key.iter().flat_map(KeySource::files);
-        let of_trust = self.trust.iter().flat_map(TrustSource::files);
-        of_key.chain(of_trust).collect()
+        let key_files = self.key.iter().flat_map(KeySource::files);
+        let trust_files = self.trust.iter().flat_map(TrustSource::files);
+        key_files.chain(trust_files).collect()
     }
 }

@@ -85,10 +85,10 @@ impl ServerCertVerifier for ServerVerifier {
         let parsed = ParsedCertificate::try_from(end_entity)?;
         if self.trusted.iter().any(|it| it[..] == end_entity[..]) {
             let validity = millrace_security::certificate::validity(end_entity);
-            let end = validity
+            let expiry = validity
                 .map_err(|_| CertificateError::BadEncoding)?
                 .not_after;
-            if u64::try_from(end).unwrap_or(0) < now.as_secs() {
+            if u64::try_from(expiry).unwrap_or(0) < now.as_secs() {
                 return Err(CertificateError::Expired.into());
             }
         } else {

@@ -18,7 +18,7 @@ use super::suites::Suites;
 use super::{ClientAuth, Fingerprint, ServerIdentity, TlsError, TlsOptions};
 
 /// The server configuration for TLS over TCP. Cloning is cheap. Without a key of its own it
-/// presents the broker's current certificate, even after [`ServerIdentity::exchange`].
+/// presents the broker's current certificate, even after [`ServerIdentity::replace`].
 #[derive(Clone, Debug)]
 pub struct TcpIdentity {
     config: Arc<ServerConfig>,
@@ -32,7 +32,7 @@ pub struct CertificateExpiry {
     /// The expiry of the presented certificate.
     pub certificate: i64,
     /// The latest expiry in the trust store, if clients are asked for a certificate.
-    pub authority: Option<i64>,
+    pub ca: Option<i64>,
 }
 
 impl TlsOptions {
@@ -52,14 +52,14 @@ impl TcpIdentity {
     /// options name a key. This reads files and stretches passwords, so it must not run on a shard.
     ///
     /// # Errors
-    /// A file cannot be read, decrypted or used, or an option cannot be obeyed.
+    /// A file cannot be read, decrypted or used, or an option cannot be applied.
     pub fn load(options: &TlsOptions, broker_identity: &ServerIdentity) -> Result<Self, TlsError> {
         let identity = match &options.key {
             Some(key) => ServerIdentity::from_source(key)?,
             None => broker_identity.clone(),
         };
-        let clients = client_verifier(options)?;
-        let ca_expiry = clients.as_ref().map(|clients| clients.end);
+        let verifier = client_verifier(options)?;
+        let ca_expiry = verifier.as_ref().map(|verifier| verifier.expiry);
         let current = identity.current();
         let suites = Suites::select(options, Some(&current.over_tcp))?;
         if !suites.omitted.is_empty() {
@@ -73,9 +73,9 @@ impl TcpIdentity {
         };
         let builder = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&versions)
-            .map_err(current.over_tcp.unusable())?;
-        let builder = match clients {
-            Some(clients) => builder.with_client_cert_verifier(Arc::new(clients)),
+            .map_err(current.over_tcp.error_mapper())?;
+        let builder = match verifier {
+            Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
             None => builder.with_no_client_auth(),
         };
         let mut config = builder.with_cert_resolver(Arc::new(Resolver {
@@ -106,10 +106,10 @@ impl TcpIdentity {
 
     /// Returns the expiry of the certificates.
     #[must_use]
-    pub fn ends(&self) -> CertificateExpiry {
+    pub fn expiry(&self) -> CertificateExpiry {
         CertificateExpiry {
-            certificate: self.identity.end(),
-            authority: self.ca_expiry,
+            certificate: self.identity.expiry(),
+            ca: self.ca_expiry,
         }
     }
 
@@ -204,6 +204,6 @@ fn matches_host(certificate: &[u8], host: &str) -> Option<bool> {
 
 /// Returns whether a certificate is a broker's. Users and brokers must not be able to impersonate
 /// each other.
-pub(crate) fn is_brokers(certificate: &CertificateDer<'_>) -> bool {
+pub(crate) fn is_broker_certificate(certificate: &CertificateDer<'_>) -> bool {
     reencode(certificate).is_ok_and(|certificate| !peer_names(&certificate).is_empty())
 }

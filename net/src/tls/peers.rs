@@ -40,11 +40,11 @@ pub struct PeerFiles<'a> {
     /// Its private key.
     pub key: &'a Path,
     /// The cluster's CA certificate, or several during a CA rotation.
-    pub authority: &'a Path,
+    pub ca: &'a Path,
 }
 
 /// A broker's identity among its peers. Cloning is cheap. All clones present the same certificate,
-/// even after [`PeerIdentity::exchange`].
+/// even after [`PeerIdentity::replace`].
 #[derive(Clone)]
 pub struct PeerIdentity {
     name: PeerName,
@@ -61,7 +61,7 @@ impl PeerIdentity {
     /// and client use.
     pub fn from_files(files: PeerFiles<'_>, name: PeerName) -> Result<Self, TlsError> {
         let key = KeySource::pem_files(files.certificate, files.key);
-        Self::from_source(&key, files.authority, name)
+        Self::from_source(&key, files.ca, name)
     }
 
     /// Like [`PeerIdentity::from_files`], for any source of the certificate and its key.
@@ -70,7 +70,7 @@ impl PeerIdentity {
     /// As for [`PeerIdentity::from_files`].
     pub fn from_source(key: &KeySource, ca: &Path, name: PeerName) -> Result<Self, TlsError> {
         let credentials = Credentials::load(key)?;
-        let (servers, clients) = verifiers(read_chain(ca)?, ca)?;
+        let (server_verifier, client_verifier) = verifiers(read_chain(ca)?, ca)?;
         check_name(&credentials, name)?;
         if let Some(reason) = credentials.quic_blocker() {
             let message = format!(
@@ -78,15 +78,16 @@ impl PeerIdentity {
             );
             return Err(TlsError::content(&credentials.path, message));
         }
-        check_trusted(&credentials, name, &servers, &*clients).map_err(|source| {
-            TlsError::Rejected {
+        check_trusted(&credentials, name, &server_verifier, &*client_verifier).map_err(
+            |source| TlsError::Rejected {
                 path: credentials.path.clone(),
                 authority: ca.to_owned(),
                 source: Box::new(source),
-            }
-        })?;
-        let client = client_config(&credentials, servers, None).map_err(credentials.unusable())?;
-        Self::new(name, client, Credential::new(credentials, clients))
+            },
+        )?;
+        let client = client_config(&credentials, server_verifier, None)
+            .map_err(credentials.error_mapper())?;
+        Self::new(name, client, Credential::new(credentials, client_verifier))
     }
 
     /// Derives the identity of `broker`, and the CA of its peers, from the cluster id alone.
@@ -110,16 +111,17 @@ impl PeerIdentity {
 
     fn derive(name: PeerName, password: Option<&Password>) -> Result<Self, TlsError> {
         let derived = DerivedCertificates::derive(name, password)?;
-        let (servers, clients) = verifiers(vec![derived.authority], &derived.for_peers.path)?;
-        let client = client_config(&derived.for_peers, servers, derived.token.clone());
-        let client = client.map_err(derived.for_peers.unusable())?;
+        let (server_verifier, client_verifier) =
+            verifiers(vec![derived.ca], &derived.for_peers.path)?;
+        let client = client_config(&derived.for_peers, server_verifier, derived.token.clone());
+        let client = client.map_err(derived.for_peers.error_mapper())?;
         let credential = Credential {
             for_peers: Some(PeerCertificate {
                 key: derived.for_peers.key,
                 cluster: name.cluster,
                 token: derived.token,
             }),
-            ..Credential::new(derived.for_clients, clients)
+            ..Credential::new(derived.for_clients, client_verifier)
         };
         Self::new(name, client, credential)
     }
@@ -136,12 +138,12 @@ impl PeerIdentity {
         })
     }
 
-    /// Makes a derived identity present the certificate of `to_clients` to all callers except
+    /// Makes a derived identity present the certificate of `client_facing` to all callers except
     /// peers. Other identities are returned unchanged.
     #[must_use]
-    pub fn presenting(mut self, to_clients: &ServerIdentity) -> Self {
+    pub fn with_client_facing(mut self, client_facing: &ServerIdentity) -> Self {
         if self.server.current().for_peers.is_some() {
-            self.server = self.server.presenting(to_clients);
+            self.server = self.server.with_client_facing(client_facing);
         }
         self
     }
@@ -171,11 +173,11 @@ impl PeerIdentity {
     ///
     /// # Panics
     /// If `other` is another broker's identity.
-    pub fn exchange(&self, other: &Self) {
+    pub fn replace(&self, other: &Self) {
         assert_eq!(self.name, other.name, "a broker's identity cannot change");
         let client = other.client();
         *self.client.write().unwrap_or_else(PoisonError::into_inner) = client;
-        self.server.exchange(&other.server);
+        self.server.replace(&other.server);
     }
 }
 
@@ -259,11 +261,11 @@ fn alert(code: TransportErrorCode) -> Option<u8> {
 /// Returns the verifiers for the peers that this broker calls, and for its callers. `path` is the
 /// origin of the CA certificates.
 fn verifiers(
-    authorities: Vec<CertificateDer<'static>>,
+    ca_certificates: Vec<CertificateDer<'static>>,
     path: &Path,
 ) -> Result<(Arc<WebPkiServerVerifier>, Arc<dyn ClientCertVerifier>), TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in authorities {
+    for certificate in ca_certificates {
         roots
             .add(certificate)
             .map_err(|source| TlsError::Unusable {
@@ -272,15 +274,15 @@ fn verifiers(
             })?;
     }
     let (roots, provider) = (Arc::new(roots), Arc::new(provider()));
-    let servers =
+    let server_verifier =
         WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
             .build()
             .map_err(|error| TlsError::content(path, error))?;
-    let clients = WebPkiClientVerifier::builder_with_provider(roots, provider)
+    let client_verifier = WebPkiClientVerifier::builder_with_provider(roots, provider)
         .allow_unauthenticated()
         .build()
         .map_err(|error| TlsError::content(path, error))?;
-    Ok((servers, clients))
+    Ok((server_verifier, client_verifier))
 }
 
 /// Returns the broker names in a certificate, without verifying it.
@@ -320,14 +322,16 @@ fn check_name(credentials: &Credentials, expected: PeerName) -> Result<(), TlsEr
 fn check_trusted(
     credentials: &Credentials,
     name: PeerName,
-    servers: &WebPkiServerVerifier,
-    clients: &dyn ClientCertVerifier,
+    server_verifier: &WebPkiServerVerifier,
+    client_verifier: &dyn ClientCertVerifier,
 ) -> Result<(), rustls::Error> {
-    let (leaf, others) = (credentials.certificate(), &credentials.key.cert[1..]);
+    let (leaf, intermediates) = (credentials.certificate(), &credentials.key.cert[1..]);
     let now = UnixTime::now();
     let name = server_name(name);
-    servers.verify_server_cert(leaf, others, &name, &[], now)?;
-    clients.verify_client_cert(leaf, others, now).map(drop)
+    server_verifier.verify_server_cert(leaf, intermediates, &name, &[], now)?;
+    client_verifier
+        .verify_client_cert(leaf, intermediates, now)
+        .map(drop)
 }
 
 fn server_name(name: PeerName) -> ServerName<'static> {
@@ -337,14 +341,14 @@ fn server_name(name: PeerName) -> ServerName<'static> {
 
 fn client_config(
     credentials: &Credentials,
-    servers: Arc<WebPkiServerVerifier>,
+    server_verifier: Arc<WebPkiServerVerifier>,
     token: Option<Vec<u8>>,
 ) -> Result<QuicClientConfig, rustls::Error> {
     let resolver = SingleCertAndKey::from(Arc::clone(&credentials.key));
     let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(servers)
+        .with_custom_certificate_verifier(server_verifier)
         .with_client_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = vec![millrace_wire::ALPN.to_vec()];
     config.alpn_protocols.extend(token);

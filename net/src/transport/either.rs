@@ -20,7 +20,7 @@ const SIMULATED_CHUNK_LEN: usize = 256 << 10;
 /// The error for a stream that has already ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the stream has ended")]
-pub struct HasEnded;
+pub struct StreamEnded;
 
 /// One end of a connection.
 #[derive(Clone, Debug)]
@@ -74,8 +74,8 @@ pub async fn call(
         .map_err(|_| ConnectionError::Reset)
 }
 
-fn connection_error(lost: network::CloseReason) -> ConnectionError {
-    match lost {
+fn connection_error(close_reason: network::CloseReason) -> ConnectionError {
+    match close_reason {
         network::CloseReason::LocallyClosed => ConnectionError::LocallyClosed,
         network::CloseReason::TimedOut => ConnectionError::TimedOut,
         network::CloseReason::Reset => ConnectionError::Reset,
@@ -144,7 +144,7 @@ impl Connection {
     pub fn close_reason(&self) -> Option<ConnectionError> {
         match self {
             Self::Quic(quic) => quic.close_reason(),
-            Self::Simulated(simulated) => simulated.lost().map(connection_error),
+            Self::Simulated(simulated) => simulated.close_reason().map(connection_error),
         }
     }
 
@@ -155,7 +155,7 @@ impl Connection {
             Self::Quic(quic) => quic.stats(),
             Self::Simulated(simulated) => {
                 let mut stats = ConnectionStats::default();
-                (stats.frame_tx.stream, stats.frame_rx.stream) = simulated.moved();
+                (stats.frame_tx.stream, stats.frame_rx.stream) = simulated.message_counts();
                 stats
             }
         }
@@ -221,11 +221,13 @@ fn streams((send, recv): (network::Outgoing, network::Incoming)) -> Streams {
     (SendStream::Simulated(send), RecvStream::Simulated(recv))
 }
 
-fn write_error(end: network::WriteEnd) -> WriteError {
+fn write_error(end: network::StreamWriteError) -> WriteError {
     match end {
-        network::WriteEnd::Stopped(code) => WriteError::Stopped(code_of(code)),
-        network::WriteEnd::Lost(reason) => WriteError::ConnectionLost(connection_error(reason)),
-        network::WriteEnd::Closed => WriteError::ClosedStream,
+        network::StreamWriteError::Stopped(code) => WriteError::Stopped(code_of(code)),
+        network::StreamWriteError::Lost(reason) => {
+            WriteError::ConnectionLost(connection_error(reason))
+        }
+        network::StreamWriteError::Closed => WriteError::ClosedStream,
     }
 }
 
@@ -259,9 +261,9 @@ impl SendStream {
     ///
     /// # Errors
     /// The stream has already ended.
-    pub fn set_priority(&self, priority: i32) -> Result<(), HasEnded> {
+    pub fn set_priority(&self, priority: i32) -> Result<(), StreamEnded> {
         match self {
-            Self::Quic(quic) => quic.set_priority(priority).map_err(|_| HasEnded),
+            Self::Quic(quic) => quic.set_priority(priority).map_err(|_| StreamEnded),
             Self::Simulated(_) => Ok(()),
         }
     }
@@ -270,10 +272,10 @@ impl SendStream {
     ///
     /// # Errors
     /// The stream has already ended.
-    pub fn finish(&mut self) -> Result<(), HasEnded> {
+    pub fn finish(&mut self) -> Result<(), StreamEnded> {
         match self {
-            Self::Quic(quic) => quic.finish().map_err(|_| HasEnded),
-            Self::Simulated(simulated) => simulated.finish().then_some(()).ok_or(HasEnded),
+            Self::Quic(quic) => quic.finish().map_err(|_| StreamEnded),
+            Self::Simulated(simulated) => simulated.finish().then_some(()).ok_or(StreamEnded),
         }
     }
 
@@ -281,12 +283,12 @@ impl SendStream {
     ///
     /// # Errors
     /// The stream has already ended.
-    pub fn reset(&mut self, code: VarInt) -> Result<(), HasEnded> {
+    pub fn reset(&mut self, code: VarInt) -> Result<(), StreamEnded> {
         match self {
-            Self::Quic(quic) => quic.reset(code).map_err(|_| HasEnded),
+            Self::Quic(quic) => quic.reset(code).map_err(|_| StreamEnded),
             Self::Simulated(simulated) => {
                 let was_open = simulated.reset(code.into_inner());
-                was_open.then_some(()).ok_or(HasEnded)
+                was_open.then_some(()).ok_or(StreamEnded)
             }
         }
     }
@@ -324,8 +326,8 @@ impl RecvStream {
             Self::Quic(quic) => quic.read_chunk(len, ordered).await,
             Self::Simulated(simulated) => match simulated.read(len).await {
                 Ok(bytes) => Ok(bytes.map(|bytes| Chunk { offset: 0, bytes })),
-                Err(network::ReadEnd::Reset(code)) => Err(ReadError::Reset(code_of(code))),
-                Err(network::ReadEnd::Lost(reason)) => {
+                Err(network::StreamReadError::Reset(code)) => Err(ReadError::Reset(code_of(code))),
+                Err(network::StreamReadError::Lost(reason)) => {
                     Err(ReadError::ConnectionLost(connection_error(reason)))
                 }
             },
@@ -351,9 +353,9 @@ impl RecvStream {
     ///
     /// # Errors
     /// The stream has already ended.
-    pub fn stop(&mut self, code: VarInt) -> Result<(), HasEnded> {
+    pub fn stop(&mut self, code: VarInt) -> Result<(), StreamEnded> {
         match self {
-            Self::Quic(quic) => quic.stop(code).map_err(|_| HasEnded),
+            Self::Quic(quic) => quic.stop(code).map_err(|_| StreamEnded),
             Self::Simulated(simulated) => {
                 simulated.stop(code.into_inner());
                 Ok(())

@@ -13,7 +13,7 @@ use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, ServerIdentity, ShardEndpoint, SocketGroup,
     SocketOptions, TransportLimits, bind_group,
 };
-use millrace_runtime::{Class, Kind, Running, Start, spawn};
+use millrace_runtime::{Class, Kind, RunningShard, StartOptions, spawn};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, Endpoint};
 use rustls::pki_types::pem::PemObject;
@@ -29,7 +29,7 @@ pub fn shards(count: u8) -> ShardCount {
 }
 
 /// Runs a shard on a thread of its own: without io_uring if the environment has `MILLRACE_IO=portable`.
-pub fn start<T, F>(name: &str, shard: impl FnOnce() -> F + Send + 'static) -> Running<T>
+pub fn start<T, F>(name: &str, shard: impl FnOnce() -> F + Send + 'static) -> RunningShard<T>
 where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
@@ -42,7 +42,7 @@ pub fn start_on<T, F>(
     core: Option<usize>,
     name: &str,
     shard: impl FnOnce() -> F + Send + 'static,
-) -> Running<T>
+) -> RunningShard<T>
 where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
@@ -52,7 +52,7 @@ where
         _ => Kind::Uring,
     };
     let name = name.to_owned();
-    millrace_runtime::start(&Start { name, core, kind }, shard).unwrap()
+    millrace_runtime::start(&StartOptions { name, core, kind }, shard).unwrap()
 }
 
 /// The options of a test broker.
@@ -183,7 +183,7 @@ impl Drop for Broker {
     }
 }
 
-fn thread_of(shard: Running<()>) -> JoinHandle<()> {
+fn thread_of(shard: RunningShard<()>) -> JoinHandle<()> {
     std::thread::spawn(move || shard.join().unwrap())
 }
 
@@ -353,7 +353,7 @@ pub fn chunks(total: usize, chunk: usize) -> impl Iterator<Item = Vec<u8>> {
 pub const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Resident memory of this process in bytes.
-pub fn resident() -> u64 {
+pub fn resident_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = pages.split(' ').nth(1).unwrap().parse().unwrap();
     // SAFETY: the call takes no pointers.

@@ -51,8 +51,8 @@ fn message<M: Message + PartialEq + std::fmt::Debug>(data: &[u8]) {
 /// If the result depends on the chunk size.
 pub fn opening(data: &[u8]) {
     let unchunked = read_opening(data, data.len().max(1));
-    let piece = data.first().map_or(1, |&byte| usize::from(byte % 32) + 1);
-    assert_eq!(read_opening(data, piece), unchunked);
+    let chunk_len = data.first().map_or(1, |&byte| usize::from(byte % 32) + 1);
+    assert_eq!(read_opening(data, chunk_len), unchunked);
     if let Some(preface) = data.first_chunk::<PREFACE_LEN>()
         && let Ok(preface) = Preface::from_bytes(preface)
     {
@@ -60,9 +60,9 @@ pub fn opening(data: &[u8]) {
     }
 }
 
-fn read_opening(data: &[u8], piece: usize) -> Option<Request> {
+fn read_opening(data: &[u8], chunk_len: usize) -> Option<Request> {
     let mut reader = MessageReader::default();
-    for chunk in data.chunks(piece) {
+    for chunk in data.chunks(chunk_len) {
         reader.push(Bytes::copy_from_slice(chunk));
         match reader.message() {
             Ok(None) => {}
@@ -133,17 +133,17 @@ pub fn records(data: &[u8]) {
     let Some((&first, data)) = data.split_first() else {
         return;
     };
-    let piece = usize::from(first % 64) + 1;
-    record_stream::<FollowerRecord>(data, piece, |_| 0);
-    record_stream::<LeaderRecord>(data, piece, |record| record.body.run_len());
+    let chunk_len = usize::from(first % 64) + 1;
+    record_stream::<FollowerRecord>(data, chunk_len, |_| 0);
+    record_stream::<LeaderRecord>(data, chunk_len, |record| record.body.run_len());
 }
 
-fn record_stream<R>(data: &[u8], piece: usize, run_len: impl Fn(&R) -> usize)
+fn record_stream<R>(data: &[u8], chunk_len: usize, run_len: impl Fn(&R) -> usize)
 where
     R: Record + PartialEq + std::fmt::Debug,
 {
     let (mut reader, mut consumed, mut run) = (RecordReader::default(), 0, None);
-    for chunk in data.chunks(piece) {
+    for chunk in data.chunks(chunk_len) {
         reader.push(Bytes::copy_from_slice(chunk));
         loop {
             if let Some(len) = run {

@@ -17,21 +17,24 @@ const GOLDEN: &str = include_str!("golden.txt");
 
 #[test]
 fn messages_match_golden_bytes() {
-    let mut now = String::from("# Bytes of one message of each kind. See golden.rs.\n");
+    let mut actual = String::from("# Bytes of one message of each kind. See golden.rs.\n");
     for (name, bytes) in samples::encoded() {
-        now += &format!("{name} {}\n", hex(&bytes));
+        actual += &format!("{name} {}\n", hex(&bytes));
     }
     for (name, bytes) in samples::records() {
-        now += &format!("{name} {}\n", hex(&bytes));
+        actual += &format!("{name} {}\n", hex(&bytes));
     }
     let mut message = bytes::BytesMut::new();
     millrace_wire::put_quorum_message(&mut message, b"vote");
-    now += &format!("quorum.message {}\n", hex(&message));
+    actual += &format!("quorum.message {}\n", hex(&message));
     let ack = Ack::appended(Offset(0x0102), Timestamp(0x0304), Offset(0x05));
-    now += &format!("ack.appended {}\n", hex(&ack.to_bytes()));
+    actual += &format!("ack.appended {}\n", hex(&ack.to_bytes()));
     let ack = Ack::refused(ErrorCode::MessageTooLarge, Offset(0x05));
-    now += &format!("ack.refused {}\n", hex(&ack.to_bytes()));
-    assert!(now == GOLDEN, "the layout has changed; it is now:\n{now}");
+    actual += &format!("ack.refused {}\n", hex(&ack.to_bytes()));
+    assert!(
+        actual == GOLDEN,
+        "the layout has changed; it is now:\n{actual}"
+    );
 }
 
 /// The hand-written layout of [`Ack::to_bytes`] matches rkyv's.

@@ -68,10 +68,16 @@ fn every_message_round_trips() {
 fn every_truncation_is_an_error() {
     for (name, bytes) in samples::encoded() {
         for len in 0..bytes.len() {
-            let cut = &bytes[..len];
-            assert!(decode::<Request>(cut).is_err(), "{name} of {len} bytes");
-            assert!(decode::<Response>(cut).is_err(), "{name} of {len} bytes");
-            fuzz::opening(cut);
+            let truncated = &bytes[..len];
+            assert!(
+                decode::<Request>(truncated).is_err(),
+                "{name} of {len} bytes"
+            );
+            assert!(
+                decode::<Response>(truncated).is_err(),
+                "{name} of {len} bytes"
+            );
+            fuzz::opening(truncated);
         }
     }
 }
@@ -114,7 +120,7 @@ fn a_short_run_of_each_fuzz_body() {
 }
 
 #[test]
-fn a_frame_is_read_from_pieces_of_any_size() {
+fn a_frame_is_read_from_chunks_of_any_size() {
     let log = samples::log();
     let frame_bytes = frame(log);
     let stream = [
@@ -123,10 +129,10 @@ fn a_frame_is_read_from_pieces_of_any_size() {
         frame_bytes.clone(),
     ]
     .concat();
-    for piece in 1..=stream.len() {
+    for chunk_len in 1..=stream.len() {
         let mut reader = FrameReader::new(log.checksum_seed(), 1 << 20, ChunkQueue::default());
         let mut frames = 0;
-        for chunk in stream.chunks(piece) {
+        for chunk in stream.chunks(chunk_len) {
             reader.push(Bytes::copy_from_slice(chunk));
             while reader.next_header().unwrap().is_some() {
                 let Some(chunks) = reader.take_frame() else {
@@ -139,7 +145,7 @@ fn a_frame_is_read_from_pieces_of_any_size() {
         assert_eq!(
             (frames, reader.pending_bytes()),
             (3, 0),
-            "pieces of {piece}"
+            "pieces of {chunk_len}"
         );
     }
 }
@@ -217,7 +223,7 @@ fn truncated_and_corrupted_records_never_panic() {
 }
 
 #[test]
-fn a_replica_stream_is_read_from_pieces_of_any_size() {
+fn a_replica_stream_is_read_from_chunks_of_any_size() {
     let log = samples::log();
     let frame = frame(log);
     let mark = ReplicaMark {
@@ -238,10 +244,10 @@ fn a_replica_stream_is_read_from_pieces_of_any_size() {
     records[0].put(&mut stream);
     stream.extend_from_slice(&frame);
     records[1].put(&mut stream);
-    for piece in 1..=stream.len() {
+    for chunk_len in 1..=stream.len() {
         let mut reader = RecordReader::default();
         let (mut decoded, mut run) = (Vec::new(), None);
-        for chunk in stream.chunks(piece) {
+        for chunk in stream.chunks(chunk_len) {
             reader.push(Bytes::copy_from_slice(chunk));
             loop {
                 if let Some(len) = run {
@@ -261,7 +267,7 @@ fn a_replica_stream_is_read_from_pieces_of_any_size() {
         assert_eq!(
             (&decoded[..], reader.pending_bytes()),
             (&records[..], 0),
-            "pieces of {piece}"
+            "pieces of {chunk_len}"
         );
     }
 }
@@ -288,32 +294,32 @@ fn a_run_of_frames_over_the_limit_is_rejected() {
 }
 
 #[test]
-fn a_quorum_stream_is_read_from_pieces_of_any_size() {
+fn a_quorum_stream_is_read_from_chunks_of_any_size() {
     let messages: [&[u8]; 4] = [b"vote", b"", b"a longer one", b"end"];
     let mut stream = BytesMut::new();
     for message in messages {
         put_quorum_message(&mut stream, message);
     }
-    for piece in 1..=stream.len() {
+    for chunk_len in 1..=stream.len() {
         let (mut reader, mut decoded) = (QuorumReader::default(), Vec::new());
-        for chunk in stream.chunks(piece) {
+        for chunk in stream.chunks(chunk_len) {
             reader.push(Bytes::copy_from_slice(chunk));
             while let Some(message) = reader.next_message().unwrap() {
                 decoded.push(message);
             }
         }
-        assert_eq!(decoded, messages, "pieces of {piece}");
+        assert_eq!(decoded, messages, "pieces of {chunk_len}");
         assert_eq!(reader.pending_bytes(), 0);
     }
-    let mut cut = QuorumReader::default();
-    cut.push(stream.freeze().slice(..7));
-    assert!(cut.is_within_message());
+    let mut truncated = QuorumReader::default();
+    truncated.push(stream.freeze().slice(..7));
+    assert!(truncated.is_within_message());
     assert_eq!(
-        cut.next_message(),
+        truncated.next_message(),
         Ok(None),
         "a partial message is not returned"
     );
-    assert!(cut.is_within_message(), "the length prefix was read");
+    assert!(truncated.is_within_message(), "the length prefix was read");
 }
 
 #[test]

@@ -33,8 +33,8 @@ impl Cluster {
     #[must_use]
     pub fn unbalanced_leaders(&self, max: usize) -> Vec<LeaderMove> {
         let is_unbalanced = |broker: &BrokerId| {
-            let share = self.counts.target_load(*broker);
-            self.is_active(*broker) && share.displaced * 100 > share.leaders * TOLERATED_PERCENT
+            let load = self.counts.target_load(*broker);
+            self.is_active(*broker) && load.displaced * 100 > load.leaders * TOLERATED_PERCENT
         };
         let moves_to = |to: BrokerId| {
             self.counts.displaced(to).filter_map(move |log| {
@@ -67,7 +67,7 @@ impl Cluster {
             return Vec::new();
         }
         let mut loads = self.loads();
-        let mut drain = |is_own: bool, log: LogId, partition: &Partition| {
+        let mut drain = |is_internal: bool, log: LogId, partition: &Partition| {
             let target = partition.target();
             let mut replicas = target.iter().copied();
             let leaving = replicas.find(|broker| cordoned.contains(broker))?;
@@ -76,19 +76,20 @@ impl Cluster {
             else {
                 // Internal topics shrink to the number of remaining brokers, including offline
                 // ones, but only once the remaining replicas are all in sync.
-                let are_all = self
+                let uses_all_brokers = self
                     .brokers()
                     .all(|it| it.cordoned || remaining.contains(&it.id));
                 let are_in_sync = remaining.iter().all(|it| partition.in_sync.contains(it));
-                let should_shrink = is_own && are_all && are_in_sync && !remaining.is_empty();
+                let should_shrink =
+                    is_internal && uses_all_brokers && are_in_sync && !remaining.is_empty();
                 return should_shrink.then_some((log, remaining));
             };
             // The new replica takes the position of the old one, even that of the preferred leader.
             Some((log, with_replaced(&target, leaving, substitute)))
         };
         let mut drain = |(log, partition): (LogId, &Partition)| {
-            let is_own = is_internal_topic(&self.topic(log.topic)?.name);
-            drain(is_own, log, partition)
+            let is_internal = is_internal_topic(&self.topic(log.topic)?.name);
+            drain(is_internal, log, partition)
         };
         let moving = self.reassigning().filter_map(&mut drain);
         let mut moves: Vec<_> = moving.take(max).collect();
@@ -112,10 +113,10 @@ impl Cluster {
     #[must_use]
     pub fn active_reassignments(&self) -> usize {
         let partitions = self.reassigning();
-        let is_copied = |(_, partition): &(LogId, &Partition)| {
+        let has_active_targets = |(_, partition): &(LogId, &Partition)| {
             partition.adding.iter().all(|it| self.is_active(*it))
         };
-        partitions.filter(is_copied).count()
+        partitions.filter(has_active_targets).count()
     }
 
     /// Returns the partitions of internal topics that have fewer than `desired` replicas, each with
@@ -150,7 +151,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `INVALID_REPLICATION_FACTOR` if a partition has more replicas than brokers would remain.
-    pub fn check_emptying(&self, broker: BrokerId) -> Result<(), Rejection> {
+    pub fn check_drain(&self, broker: BrokerId) -> Result<(), Rejection> {
         let is_candidate = |it: &&super::Broker| !it.cordoned && it.id != broker;
         let others = self.brokers().filter(is_candidate).count();
         for topic in self

@@ -1,7 +1,7 @@
 //! Metadata commands and their encoding.
 //!
 //! The layout is `MRCC`, the version (u16, little-endian), two zero bytes and the archived command.
-//! Any change to the archived layout needs a new version; `tests/cluster_golden.rs` pins it.
+//! Any change to the archived layout needs a new version; `tests/golden_files.rs` pins it.
 //!
 //! Version 2 has the same layout as version 1. It is written at feature level [`LARGE_METADATA`]
 //! and above, so that an earlier release stops at such a log instead of replaying it with its own

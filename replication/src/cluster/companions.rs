@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use millrace_model::{Companion, Companions, ErrorCode, LogId, TopicId};
 
-use super::topics::unknown;
+use super::topics::unknown_topic_id;
 use super::{Applied, Cluster, ClusterRequest, ClusterTopic, Partition, QUEUES, reject};
 use crate::metadata::{Override, Rejection, merge_overrides};
 
@@ -31,7 +31,7 @@ impl Cluster {
     pub(super) fn add_share_state(&mut self, id: TopicId) -> Result<Applied, Rejection> {
         self.check_companion_level()?;
         let Some(topic) = self.topics.get_mut(&id) else {
-            return unknown(id);
+            return unknown_topic_id(id);
         };
         if topic.has_companion(Companion::ShareState) {
             return Ok(Applied::done(Vec::new()));

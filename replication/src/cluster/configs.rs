@@ -14,7 +14,7 @@ use std::sync::Arc;
 use millrace_model::{BrokerId, ErrorCode, LogId, TopicId, TopicSettings};
 
 use super::elect::ElectionPolicy;
-use super::topics::unknown;
+use super::topics::unknown_topic_id;
 use super::{
     Applied, Changed, Cluster, ClusterRequest, Command, ConfigChange, ConfigOwner, MAX_NAME_LEN,
     MAX_NAMED_OWNERS, NAMED_SETTINGS, NamedKind, NamedOwner, Partition, reject,
@@ -28,7 +28,7 @@ impl Cluster {
         changes: &[ConfigChange],
     ) -> Result<Applied, Rejection> {
         match owner {
-            ConfigOwner::Topic(id) if self.topic(id).is_none() => return unknown(id),
+            ConfigOwner::Topic(id) if self.topic(id).is_none() => return unknown_topic_id(id),
             ConfigOwner::Broker(id) if self.broker(id).is_none() => return unregistered(id),
             _ => {}
         }
@@ -128,7 +128,7 @@ impl Cluster {
     pub(super) fn check_policy(&self, request: &ClusterRequest) -> Result<(), Rejection> {
         let is_empty =
             |name: &str, value: &str| name == "cleanup.policy" && value.trim().is_empty();
-        let keeps_all = match request {
+        let has_empty_policy = match request {
             ClusterRequest::CreateTopic { overrides, .. }
             | ClusterRequest::CreateAssignedTopic { overrides, .. } => {
                 overrides.iter().any(|(name, value)| is_empty(name, value))
@@ -139,7 +139,7 @@ impl Cluster {
             }
             _ => false,
         };
-        match keeps_all && self.feature_level < NAMED_SETTINGS {
+        match has_empty_policy && self.feature_level < NAMED_SETTINGS {
             true => reject(
                 ErrorCode::InvalidConfig,
                 format!("a topic without a cleanup.policy needs feature level {NAMED_SETTINGS}"),

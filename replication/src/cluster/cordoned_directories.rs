@@ -14,12 +14,12 @@ const SETTING: &str = "directories.cordoned";
 impl Command {
     /// Returns the command that records whether all directories of a broker are cordoned.
     #[must_use]
-    pub fn report_cordoned_directories(broker: BrokerId, are_all: bool) -> Self {
+    pub fn report_cordoned_directories(broker: BrokerId, all_cordoned: bool) -> Self {
         Self::AlterConfigs {
             owner: ConfigOwner::Broker(broker),
             changes: vec![ConfigChange {
                 name: SETTING.to_owned(),
-                value: are_all.then(|| "all".to_owned()),
+                value: all_cordoned.then(|| "all".to_owned()),
             }],
         }
     }

@@ -1,6 +1,6 @@
 //! Counts and indexes over all topics, so that placement, balancing and changes of settings need not visit every partition.
 //!
-//! **Invariant:** the tally is a function of the rest of the state. It is not stored; a snapshot rebuilds it. Topics and partitions
+//! **Invariant:** `ClusterCounts` is a function of the rest of the state. It is not stored; a snapshot rebuilds it. Topics and partitions
 //! therefore change only through the methods in this file.
 
 use std::cmp::Ordering;
@@ -43,7 +43,7 @@ pub(super) struct TargetLoad {
     pub(super) replicas: u64,
 }
 
-/// Whether an item is added to or removed from the tally.
+/// Whether an item is added to or removed from the counts.
 #[derive(Clone, Copy)]
 enum Step {
     Add,
@@ -196,13 +196,13 @@ impl ClusterCounts {
                 && partition.leader != Some(broker)
                 && partition.in_sync.contains(&broker)
                 && !partition.is_reassigning();
-            let mut share = self.target_load(broker);
-            step.count(&mut share.replicas, 1);
-            step.count(&mut share.leaders, is_preferred.into());
-            step.count(&mut share.displaced, is_displaced.into());
-            match share.replicas {
+            let mut load = self.target_load(broker);
+            step.count(&mut load.replicas, 1);
+            step.count(&mut load.leaders, is_preferred.into());
+            step.count(&mut load.displaced, is_displaced.into());
+            match load.replicas {
                 0 => self.loads.remove(&broker),
-                _ => self.loads.insert(broker, share),
+                _ => self.loads.insert(broker, load),
             };
             if is_displaced {
                 step.mark(&mut self.displaced, (broker, log));

@@ -29,7 +29,7 @@ impl Cluster {
         changes.extend(
             removed
                 .filter(|topic| newer.topic(topic.id).is_none())
-                .map(|topic| topic.deleted()),
+                .map(|topic| topic.deletion_change()),
         );
         for topic in newer.topics.values() {
             match self.topics.get(&topic.id) {
@@ -49,7 +49,7 @@ impl Cluster {
         let removed = self
             .brokers()
             .filter(|broker| newer.broker(broker.id).is_none())
-            .map(|broker| Changed::BrokerGone(broker.id));
+            .map(|broker| Changed::BrokerUnregistered(broker.id));
         changed.chain(removed).collect()
     }
 
@@ -89,7 +89,7 @@ impl Cluster {
 }
 
 impl ClusterTopic {
-    pub(super) fn deleted(&self) -> Changed {
+    pub(super) fn deletion_change(&self) -> Changed {
         Changed::TopicDeleted {
             id: self.id,
             name: self.name.to_string(),

@@ -33,7 +33,7 @@ const SLOW_FOR_MS: u64 = 3_000;
 const WINDOW: usize = 7;
 
 /// Time for which a peer's report is valid.
-const REPORT_MS: u64 = 1_500;
+const REPORT_VALIDITY_MS: u64 = 1_500;
 
 /// The initial and the maximum hold time.
 const HOLD_MS: (u64, u64) = (3_000, 60_000);
@@ -113,7 +113,7 @@ impl DiskHealth {
         self.pending_ms = self.pending_ms.map(|pending| pending + step);
         (self.last_tick, self.is_full) = (now, is_full);
         self.peers
-            .retain(|_, (_, at)| elapsed(*at, now) <= REPORT_MS);
+            .retain(|_, (_, at)| elapsed(*at, now) <= REPORT_VALIDITY_MS);
         let is_slow = self.is_slow(brokers);
         self.slow_since = is_slow.then(|| self.slow_since.unwrap_or(now));
         let since_fault = self.faulty_at.map(|at| elapsed(at, now));

@@ -27,7 +27,7 @@ pub(super) enum ElectionPolicy {
 
 /// The partition of an election, and the topic settings that affect it.
 #[derive(Clone, Copy)]
-struct Rules {
+struct ElectionRules {
     log: LogId,
     min_in_sync: usize,
     unclean: bool,
@@ -43,7 +43,7 @@ impl Cluster {
     ) -> Option<Changed> {
         let topic = self.topic(log.topic)?;
         let before = self.partition(log)?;
-        let rules = Rules {
+        let rules = ElectionRules {
             log,
             min_in_sync: self.min_in_sync(topic),
             unclean: self.allows_unclean_leader(topic)
@@ -96,7 +96,7 @@ impl Cluster {
 
     /// Keeps the leader or elects one: an in-sync replica, else an eligible one, else the last
     /// leader, else any active replica if unclean elections are enabled.
-    fn elect(&self, next: &mut Partition, rules: Rules, policy: ElectionPolicy) {
+    fn elect(&self, next: &mut Partition, rules: ElectionRules, policy: ElectionPolicy) {
         let before = next.leader;
         let elected = self.choose_leader(next, rules, policy);
         next.leader = elected.map(|(leader, _)| leader);
@@ -119,7 +119,7 @@ impl Cluster {
     fn choose_leader(
         &self,
         next: &Partition,
-        rules: Rules,
+        rules: ElectionRules,
         policy: ElectionPolicy,
     ) -> Option<(BrokerId, bool)> {
         let target = next.target();
@@ -127,7 +127,7 @@ impl Cluster {
             |broker: &BrokerId| self.is_active(*broker) && !self.is_offline(rules.log, *broker);
         // A replica that is being removed is the last candidate.
         let candidates = || target.iter().chain(&next.removing).copied();
-        let present = next.leader.filter(|leader| {
+        let current_leader = next.leader.filter(|leader| {
             next.in_sync.contains(leader)
                 && self.can_remain_leader(*leader)
                 && next.replicas.contains(leader)
@@ -140,7 +140,7 @@ impl Cluster {
         {
             return Some((*first, true));
         }
-        if let Some(leader) = present {
+        if let Some(leader) = current_leader {
             return Some((leader, true));
         }
         if let Some(leader) = self.first_in_sync(next) {
@@ -232,8 +232,8 @@ fn complete_reassignment(next: &mut Partition, min_in_sync: usize) -> bool {
     }
     let target = next.target();
     let in_sync = intersection(&target, &next.in_sync);
-    let arrived = next.adding.iter().all(|broker| in_sync.contains(broker));
-    if !arrived || in_sync.len() < min_in_sync.min(target.len()).max(1) {
+    let added_are_in_sync = next.adding.iter().all(|broker| in_sync.contains(broker));
+    if !added_are_in_sync || in_sync.len() < min_in_sync.min(target.len()).max(1) {
         return false;
     }
     next.replicas = target;
@@ -244,14 +244,14 @@ fn complete_reassignment(next: &mut Partition, min_in_sync: usize) -> bool {
 }
 
 /// Replicas that leave the in-sync set stay eligible while it is too small.
-fn populate_eligible(before: &Partition, next: &mut Partition, rules: Rules) {
+fn populate_eligible(before: &Partition, next: &mut Partition, rules: ElectionRules) {
     let mut eligible = next.eligible.clone();
     eligible.extend(without(&before.in_sync, &next.in_sync));
     next.eligible = intersection(&next.replicas, &without(&eligible, &next.in_sync));
     drop_eligible(next, rules);
 }
 
-fn drop_eligible(next: &mut Partition, rules: Rules) {
+fn drop_eligible(next: &mut Partition, rules: ElectionRules) {
     next.eligible = without(&next.eligible, &next.in_sync);
     if next.in_sync.len() >= rules.min_in_sync.min(next.target().len()) {
         next.eligible.clear();

@@ -173,10 +173,10 @@ impl Command {
         let Self::AlterConfigs { owner, changes } = self else {
             return None;
         };
-        let is_it = |change: &&ConfigChange| {
+        let sets_founding_id = |change: &&ConfigChange| {
             *owner == ConfigOwner::AllBrokers && change.name == FOUNDING_SETTING
         };
-        let change = changes.iter().rfind(is_it)?;
+        let change = changes.iter().rfind(sets_founding_id)?;
         Some(change.value.as_deref().and_then(FoundingId::parse))
     }
 }
@@ -202,7 +202,8 @@ impl Cluster {
             fingerprint.number(broker.epoch.0);
             fingerprint.bytes(&broker.incarnation.0);
         }
-        self.access.print(|bytes| fingerprint.bytes(bytes));
+        self.access
+            .write_fingerprint(|bytes| fingerprint.bytes(bytes));
         for token in self.tokens() {
             fingerprint.bytes(token.id.as_bytes());
             fingerprint.number(token.expiry_ms.cast_unsigned());
@@ -299,7 +300,7 @@ mod tests {
     use millrace_model::ClusterId;
 
     use super::*;
-    use crate::quorum::Appended;
+    use crate::quorum::AppendOutcome;
 
     const FOUNDING_ID: FoundingId = FoundingId([1; 16]);
     const OTHER: FoundingId = FoundingId([2; 16]);
@@ -360,7 +361,7 @@ mod tests {
             commit: Index(3),
             entries: Vec::new(),
         };
-        let response = Body::AppendResponse(Appended::Matched(Index(3)));
+        let response = Body::AppendResponse(AppendOutcome::Matched(Index(3)));
         let local = claim(Some(FOUNDING_ID), true);
         let admits = |sender, body| local.admits(&sender, body);
         assert!(
@@ -386,12 +387,12 @@ mod tests {
     fn different_copies_have_different_fingerprints() {
         let cluster = founded(FOUNDING_ID);
         assert_eq!(cluster.fingerprint(), cluster.clone().fingerprint());
-        let mut grown = cluster.clone();
+        let mut later = cluster.clone();
         let level = Command::SetFeatureLevel { level: 2 };
-        let _ = grown.apply(Index(3), &level);
+        let _ = later.apply(Index(3), &level);
         assert_eq!(
             cluster.fingerprint(),
-            grown.fingerprint(),
+            later.fingerprint(),
             "only the log index differs"
         );
         assert_ne!(cluster.fingerprint(), Cluster::default().fingerprint());

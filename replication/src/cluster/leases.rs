@@ -104,7 +104,7 @@ pub enum LeaseEffect {
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     epoch: BrokerEpoch,
-    until: Timestamp,
+    expires_at: Timestamp,
     /// The start of the current series of timely heartbeats.
     healthy_since: Timestamp,
     /// The last proposal. It is not repeated before `retry_at`, because it may be in flight.
@@ -143,7 +143,7 @@ struct Fencings {
 
 /// A report that a broker's port is closed.
 #[derive(Clone, Copy, Debug)]
-struct Report {
+struct ExitReport {
     /// The broker epoch at the time of the report.
     epoch: BrokerEpoch,
     /// Heartbeats before this time are ignored, because they may have been in flight when the
@@ -159,7 +159,7 @@ pub struct Leases {
     is_leader: bool,
     leases: BTreeMap<BrokerId, Lease>,
     /// Closed-port reports for broker epochs that are still registered.
-    reports: BTreeMap<BrokerId, Report>,
+    reports: BTreeMap<BrokerId, ExitReport>,
     fencings: BTreeMap<BrokerId, Fencings>,
 }
 
@@ -198,7 +198,9 @@ impl Leases {
                 self.reports.clear();
                 self.sync_leases(now, cluster);
                 let until = add_ms(now, self.settings.session_timeout_ms / 2);
-                self.leases.values_mut().for_each(|it| it.until = until);
+                self.leases
+                    .values_mut()
+                    .for_each(|it| it.expires_at = until);
             }
             LeaseInput::Resign => {
                 self.is_leader = false;
@@ -207,7 +209,7 @@ impl Leases {
                 self.reports.clear();
             }
             LeaseInput::Heartbeat(heartbeat) => self.on_heartbeat(now, cluster, heartbeat, effects),
-            LeaseInput::Exited(broker) => self.report(now, cluster, broker, effects),
+            LeaseInput::Exited(broker) => self.on_exited(now, cluster, broker, effects),
             LeaseInput::Tick => self.tick(now, cluster, effects),
         }
     }
@@ -215,7 +217,7 @@ impl Leases {
     /// Returns the time at which the next lease expires.
     #[must_use]
     pub fn deadline(&self) -> Option<Timestamp> {
-        let due = |lease: &Lease| add_ms(lease.until, self.grace_ms).max(lease.retry_at);
+        let due = |lease: &Lease| add_ms(lease.expires_at, self.grace_ms).max(lease.retry_at);
         self.leases.values().map(due).min()
     }
 
@@ -254,10 +256,10 @@ impl Leases {
         let is_flapping =
             fencings.is_some_and(|it| it.epoch == epoch && it.relapses >= MAX_RELAPSES);
         let lease = self.lease(now, broker, epoch);
-        if now >= lease.until {
+        if now >= lease.expires_at {
             lease.healthy_since = now;
         }
-        lease.until = until;
+        lease.expires_at = until;
         let proposal = match (state, heartbeat.wants_to_stop) {
             (BrokerState::Fenced, false) if heartbeat.applied.0 >= epoch.0 => {
                 if is_flapping
@@ -281,7 +283,7 @@ impl Leases {
         self.propose(now, broker, proposal, effects);
     }
 
-    fn report(
+    fn on_exited(
         &mut self,
         now: Timestamp,
         cluster: &Cluster,
@@ -292,25 +294,25 @@ impl Leases {
             return;
         };
         let epoch = registered.epoch;
-        let was_reported = |previous: &Report| previous.epoch == epoch;
+        let was_reported = |previous: &ExitReport| previous.epoch == epoch;
         if registered.state == BrokerState::Fenced
             || self.reports.get(&broker).is_some_and(was_reported)
         {
             return;
         }
-        let believed_until = add_ms(now, self.settings.session_timeout_ms / 2);
-        let report = Report {
+        let ignore_until = add_ms(now, self.settings.session_timeout_ms / 2);
+        let report = ExitReport {
             epoch,
-            ignore_until: believed_until,
+            ignore_until,
         };
         self.reports.insert(broker, report);
-        self.lease(now, broker, epoch).until = now;
+        self.lease(now, broker, epoch).expires_at = now;
         self.propose(now, broker, LeaseProposal::Fence, effects);
     }
 
     fn is_presumed_exited(&self, now: Timestamp, broker: BrokerId, epoch: BrokerEpoch) -> bool {
-        let is_it = |report: &Report| report.epoch == epoch && now < report.ignore_until;
-        self.reports.get(&broker).is_some_and(is_it)
+        let is_current = |report: &ExitReport| report.epoch == epoch && now < report.ignore_until;
+        self.reports.get(&broker).is_some_and(is_current)
     }
 
     fn tick(&mut self, now: Timestamp, cluster: &Cluster, effects: &mut Vec<LeaseEffect>) {
@@ -319,7 +321,7 @@ impl Leases {
         }
         self.sync_leases(now, cluster);
         let is_due =
-            |lease: &Lease| now >= add_ms(lease.until, self.grace_ms) && now >= lease.retry_at;
+            |lease: &Lease| now >= add_ms(lease.expires_at, self.grace_ms) && now >= lease.retry_at;
         let due: Vec<BrokerId> = self
             .leases
             .iter()
@@ -338,7 +340,7 @@ impl Leases {
         let is_unfenced = |broker: &super::Broker| broker.state != BrokerState::Fenced;
         self.leases.retain(|broker, lease| {
             let registered = cluster.broker(*broker);
-            let is_alive = now < lease.until;
+            let is_alive = now < lease.expires_at;
             registered.is_some_and(|registered| {
                 registered.epoch == lease.epoch && (is_unfenced(registered) || is_alive)
             })
@@ -360,7 +362,7 @@ impl Leases {
     fn lease(&mut self, now: Timestamp, broker: BrokerId, epoch: BrokerEpoch) -> &mut Lease {
         let fresh = Lease {
             epoch,
-            until: add_ms(now, self.settings.session_timeout_ms),
+            expires_at: add_ms(now, self.settings.session_timeout_ms),
             healthy_since: now,
             proposed: None,
             retry_at: now,

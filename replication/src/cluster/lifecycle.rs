@@ -15,7 +15,11 @@ use crate::metadata::{MAX_BROKERS, PRODUCER_ID_BLOCK, Rejection};
 use crate::quorum::Index;
 
 impl Cluster {
-    pub(super) fn found(&mut self, cluster: ClusterId, level: u16) -> Result<Applied, Rejection> {
+    pub(super) fn create_cluster(
+        &mut self,
+        cluster: ClusterId,
+        level: u16,
+    ) -> Result<Applied, Rejection> {
         match self.id {
             Some(id) if id == cluster => Ok(Applied::done(Vec::new())),
             Some(id) => reject(
@@ -79,23 +83,24 @@ impl Cluster {
         if is_clean {
             return changes;
         }
-        let knows_logs = self.feature_level >= DURABLE_RESTARTS;
+        let has_durable_restarts = self.feature_level >= DURABLE_RESTARTS;
         let has_logs = registration.clean_from != Some(NO_LOGS);
         let caching = self.topics().filter(|topic| self.caches_writes(topic));
         let caching: BTreeSet<TopicId> = caching.map(|topic| topic.id).collect();
         changes.extend(
             self.complete_changes(ElectionPolicy::KeepLeader, |log, partition| {
-                let keeps_eligibility = knows_logs && has_logs && !caching.contains(&log.topic);
+                let keeps_eligibility =
+                    has_durable_restarts && has_logs && !caching.contains(&log.topic);
                 let is_removed = partition.eligible.contains(&id) && !keeps_eligibility;
                 let has_others = partition.replicas.len() > 1;
                 let was_last = partition.last_leader == Some(id) && has_others;
-                let is_forgotten = was_last && knows_logs && !has_logs;
-                (is_removed || is_forgotten).then(|| Partition {
+                let clears_last_leader = was_last && has_durable_restarts && !has_logs;
+                (is_removed || clears_last_leader).then(|| Partition {
                     eligible: match is_removed {
                         true => without(&partition.eligible, &[id]),
                         false => partition.eligible.clone(),
                     },
-                    last_leader: partition.last_leader.filter(|_| !is_forgotten),
+                    last_leader: partition.last_leader.filter(|_| !clears_last_leader),
                     ..partition.clone()
                 })
             }),
@@ -124,8 +129,11 @@ impl Cluster {
         let names = registration.endpoints.iter();
         let names = names.flat_map(|endpoint| [&endpoint.listener, &endpoint.host]);
         let mut names = names.chain(&registration.rack);
-        let is_too_long = names.any(|name| name.is_empty() || name.len() > MAX_NAME_LEN);
-        if is_too_long || registration.endpoints.len() > MAX_ENDPOINTS || id.0 > i32::MAX as u32 {
+        let has_invalid_name = names.any(|name| name.is_empty() || name.len() > MAX_NAME_LEN);
+        if has_invalid_name
+            || registration.endpoints.len() > MAX_ENDPOINTS
+            || id.0 > i32::MAX as u32
+        {
             return reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {id} tried to register with an invalid ID, rack or endpoint list"),
@@ -207,9 +215,9 @@ impl Cluster {
         changes.extend(
             self.complete_changes(ElectionPolicy::KeepLeader, |_, partition| {
                 let others = without(&partition.in_sync, &[broker]);
-                let is_in = others.len() < partition.in_sync.len();
+                let is_in_sync = others.len() < partition.in_sync.len();
                 let can_leave = others.iter().any(|other| active.contains(other));
-                (is_in && can_leave).then(|| Partition {
+                (is_in_sync && can_leave).then(|| Partition {
                     in_sync: others,
                     ..partition.clone()
                 })
@@ -266,7 +274,7 @@ impl Cluster {
                 format!("broker {broker} is running: stop it first"),
             );
         }
-        let replicas = self.replicas_of(broker);
+        let replicas = self.replica_count(broker);
         if replicas > 0 {
             return reject(
                 ErrorCode::InvalidRequest,
@@ -276,12 +284,12 @@ impl Cluster {
             );
         }
         Arc::make_mut(&mut self.brokers).remove(&broker);
-        Ok(Applied::done(vec![Changed::BrokerGone(broker)]))
+        Ok(Applied::done(vec![Changed::BrokerUnregistered(broker)]))
     }
 
     /// Returns the number of partitions that have a replica on this broker.
     #[must_use]
-    pub fn replicas_of(&self, broker: BrokerId) -> usize {
+    pub fn replica_count(&self, broker: BrokerId) -> usize {
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
         let hosted = partitions.filter(|partition| partition.replicas.contains(&broker));
         hosted.count()
@@ -363,8 +371,8 @@ impl Cluster {
     /// Removes an inactive broker from all in-sync sets and leaderships.
     fn leave_in_sync_sets(&mut self, broker: BrokerId) -> Vec<Changed> {
         self.complete_changes(ElectionPolicy::KeepLeader, |_, partition| {
-            let is_in = partition.in_sync.contains(&broker);
-            is_in.then(|| Partition {
+            let is_in_sync = partition.in_sync.contains(&broker);
+            is_in_sync.then(|| Partition {
                 in_sync: without(&partition.in_sync, &[broker]),
                 ..partition.clone()
             })

@@ -64,22 +64,22 @@ impl Cluster {
         )
     }
 
-    /// Checks that a topic with `present` partitions can get `additional`.
+    /// Checks that a topic with `current` partitions can get `additional`.
     pub(super) fn check_partition_count(
         &self,
         additional: u32,
-        present: u32,
+        current: u32,
     ) -> Result<(), Rejection> {
         let code = ErrorCode::InvalidPartitions;
         if additional == 0 {
             return reject(code, "the number of new partitions must be at least 1");
         }
-        let in_topic = u64::from(present) + u64::from(additional);
+        let topic_total = u64::from(current) + u64::from(additional);
         let limit_name = "partitions in one topic";
-        self.check_limit(in_topic, limit_name, |it| it.partitions_per_topic, code)?;
-        let in_all = u64::from(self.partitions) + u64::from(additional);
+        self.check_limit(topic_total, limit_name, |it| it.partitions_per_topic, code)?;
+        let cluster_total = u64::from(self.partitions) + u64::from(additional);
         self.check_limit(
-            in_all,
+            cluster_total,
             "partitions in the cluster",
             |it| it.partitions,
             code,
@@ -97,10 +97,10 @@ impl Cluster {
         )
     }
 
-    /// Checks that `next` is sorted and stays within the limits when it replaces `present`.
+    /// Checks that `next` is sorted and stays within the limits when it replaces `current`.
     pub(super) fn check_overrides(
         &self,
-        present: &[Override],
+        current: &[Override],
         next: &[Override],
     ) -> Result<(), Rejection> {
         let are_sorted = next.windows(2).all(|pair| pair[0].name < pair[1].name);
@@ -114,7 +114,7 @@ impl Cluster {
             self.check_setting_len(&entry.name)?;
             self.check_setting_len(&entry.value)?;
         }
-        let growth = settings_len(next).saturating_sub(settings_len(present));
+        let growth = settings_len(next).saturating_sub(settings_len(current));
         if growth == 0 {
             return Ok(());
         }

@@ -14,7 +14,7 @@ use millrace_model::{
     MirrorState, ProducerId, TopicId,
 };
 
-use super::topics::unknown;
+use super::topics::unknown_topic_id;
 use super::{
     Applied, Changed, Cluster, ClusterTopic, Command, ConfigChange, ConfigOwner, MIRRORS,
     NamedKind, NamedOwner, NewTopic, Partition, reject,
@@ -168,13 +168,13 @@ impl Cluster {
             MirrorChange::Delete { name } => self.delete_mirror(name)?,
             MirrorChange::CreateTopic(topic) => {
                 let changes = self.create_topic(topic)?.changes;
-                let first_epoch = self.unsealed(topic.id)?.first_epoch;
+                let first_epoch = self.unsealed_state(topic.id)?.first_epoch;
                 self.raise_epochs(topic.id, 0, first_epoch);
                 changes
             }
             MirrorChange::Adopt { topic, state } => self.adopt_as_mirror(*topic, state)?,
             MirrorChange::Configure { topic, changes } => {
-                self.unsealed(*topic)?;
+                self.unsealed_state(*topic)?;
                 let owner = ConfigOwner::Topic(*topic);
                 self.alter_configs(owner, changes)?.changes
             }
@@ -183,7 +183,7 @@ impl Cluster {
                 present,
                 assignments,
             } => {
-                let first_epoch = self.unsealed(*topic)?.first_epoch;
+                let first_epoch = self.unsealed_state(*topic)?.first_epoch;
                 self.create_partitions(*topic, *present, assignments)?;
                 self.raise_epochs(*topic, *present, first_epoch)
             }
@@ -228,12 +228,12 @@ impl Cluster {
 
     fn adopt_as_mirror(&mut self, id: TopicId, state: &str) -> Result<Vec<Changed>, Rejection> {
         let Some(topic) = self.topic(id) else {
-            return unknown(id);
+            return unknown_topic_id(id);
         };
         topic.reject_read_only()?;
         let next_epoch = topic.next_leader_epoch();
         self.replace_state(id, state.to_owned());
-        let first_epoch = self.unsealed(id)?.first_epoch;
+        let first_epoch = self.unsealed_state(id)?.first_epoch;
         let mut changes = vec![Changed::TopicConfigs(id)];
         changes.extend(self.raise_epochs(id, 0, first_epoch.max(next_epoch)));
         Ok(changes)
@@ -263,7 +263,7 @@ impl Cluster {
     }
 
     /// Returns the state of a topic that follows an existing mirror.
-    fn unsealed(&self, id: TopicId) -> Result<MirrorState, Rejection> {
+    fn unsealed_state(&self, id: TopicId) -> Result<MirrorState, Rejection> {
         let state = self.topic(id).and_then(ClusterTopic::mirror);
         match state.filter(|it| !it.stage.is_sealed() && !self.mirror(&it.mirror).is_empty()) {
             Some(state) if state.first_epoch <= MAX_FIRST_EPOCH => Ok(state),

@@ -235,7 +235,7 @@ impl Cluster {
             );
         }
         match command {
-            Command::CreateCluster { cluster, level } => self.found(*cluster, *level),
+            Command::CreateCluster { cluster, level } => self.create_cluster(*cluster, *level),
             Command::Adopt {
                 broker,
                 epoch,

@@ -75,7 +75,7 @@ pub enum PeerRequest {
         /// The change.
         change: MetadataChange,
         /// Whether this retries an attempt whose outcome is unknown.
-        again: bool,
+        is_retry: bool,
     },
     /// A broker heartbeat.
     Heartbeat(Heartbeat),
@@ -116,7 +116,7 @@ pub enum PeerResponse {
     /// The leader and the broker addresses.
     Introduction(Introduction),
     /// The responding broker's metadata summary.
-    Compared(MetadataSummary),
+    Summary(MetadataSummary),
     /// The response to [`PeerRequest::Condition`].
     Condition(PeerCondition),
     /// The response to [`PeerRequest::Load`].
@@ -205,10 +205,7 @@ impl PeerRequest {
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let body = match self.clone() {
-            Self::MetadataChange {
-                change,
-                again: is_retry,
-            } => RequestBody::MetadataChange {
+            Self::MetadataChange { change, is_retry } => RequestBody::MetadataChange {
                 change,
                 again: is_retry,
             },
@@ -244,10 +241,7 @@ impl PeerRequest {
             RequestBody::MetadataChange {
                 change,
                 again: is_retry,
-            } => Self::MetadataChange {
-                change,
-                again: is_retry,
-            },
+            } => Self::MetadataChange { change, is_retry },
             RequestBody::Heartbeat {
                 broker,
                 epoch,
@@ -287,7 +281,7 @@ impl PeerResponse {
             Self::Introduction(Introduction { leader, brokers }) => {
                 ResponseBody::Introduction { leader, brokers }
             }
-            Self::Compared(summary) => ResponseBody::Compared(Box::new(summary)),
+            Self::Summary(summary) => ResponseBody::Compared(Box::new(summary)),
             Self::Condition(condition) => ResponseBody::Condition(Box::new(condition)),
             Self::Load(report) => ResponseBody::Load(Box::new(report)),
         };
@@ -338,7 +332,7 @@ impl PeerResponse {
                 brokers.truncate(MAX_PEER_ADDRESSES);
                 return Ok(Self::Introduction(Introduction { leader, brokers }));
             }
-            ResponseBody::Compared(summary) => return Ok(Self::Compared(*summary)),
+            ResponseBody::Compared(summary) => return Ok(Self::Summary(*summary)),
             ResponseBody::Condition(condition) => return Ok(Self::Condition(*condition)),
             ResponseBody::Load(report) => return Ok(Self::Load(*report)),
             ResponseBody::AclsRemoved { at, acls } => (at, Ok(CommandResult::AclsRemoved(acls))),
@@ -409,11 +403,11 @@ mod tests {
         vec![
             PeerRequest::MetadataChange {
                 change: MetadataChange::Request(create),
-                again: true,
+                is_retry: true,
             },
             PeerRequest::MetadataChange {
                 change: MetadataChange::Command(unfence),
-                again: false,
+                is_retry: false,
             },
             PeerRequest::Heartbeat(Heartbeat {
                 broker: BrokerId(3),
@@ -424,7 +418,7 @@ mod tests {
             PeerRequest::Status,
             PeerRequest::MetadataChange {
                 change: MetadataChange::Voters(VoterChange::Remove(BrokerId(2))),
-                again: false,
+                is_retry: false,
             },
             PeerRequest::Introduce,
             PeerRequest::Compare(summary()),
@@ -467,7 +461,7 @@ mod tests {
             at: Index(5),
             outcome,
         });
-        let beat = PeerResponse::Heartbeat {
+        let heartbeat = PeerResponse::Heartbeat {
             code: ErrorCode::StaleBrokerEpoch,
             fenced: true,
             may_stop: false,
@@ -494,14 +488,14 @@ mod tests {
                 shards: 4,
             }],
         });
-        let compared = PeerResponse::Compared(summary());
+        let summary_response = PeerResponse::Summary(summary());
         let condition = PeerResponse::Condition(PeerCondition {
             disk: DiskReport::default(),
             applied: 9,
             is_requester_fenced: true,
         });
         responses
-            .chain([beat, report, introduction, compared, condition])
+            .chain([heartbeat, report, introduction, summary_response, condition])
             .collect()
     }
 
@@ -534,7 +528,7 @@ mod tests {
                 let _ = PeerResponse::from_bytes(&mutated);
             }
         }
-        let mut newer = requests_of_a_later_version();
+        let mut newer = encoded_request();
         newer[4] = 2;
         assert_eq!(
             PeerRequest::from_bytes(&newer),
@@ -542,7 +536,7 @@ mod tests {
         );
     }
 
-    fn requests_of_a_later_version() -> Vec<u8> {
+    fn encoded_request() -> Vec<u8> {
         requests()[0].to_bytes()
     }
 }

@@ -85,8 +85,8 @@ impl Cluster {
                 load.is_nearly_full = nearly_full.contains(&load.broker);
             }
         }
-        let none_runs = !loads.iter().any(|load| load.is_active);
-        if none_runs || replication == 0 || replication > loads.len().min(MAX_REPLICAS) {
+        let none_is_active = !loads.iter().any(|load| load.is_active);
+        if none_is_active || replication == 0 || replication > loads.len().min(MAX_REPLICAS) {
             return reject(
                 ErrorCode::InvalidReplicationFactor,
                 format!(
@@ -97,18 +97,18 @@ impl Cluster {
         }
         let start = topic.0.iter().map(|byte| usize::from(*byte)).sum::<usize>() % loads.len();
         loads.rotate_left(start);
-        let mut present = 0;
+        let mut existing = 0;
         for (log, partition) in self.topic(topic).into_iter().flat_map(|it| it.logs()) {
             count_existing(&mut loads, log, &partition.target());
-            present += 1;
+            existing += 1;
         }
-        let may_use_ranges = present == 0
+        let may_use_ranges = existing == 0
             && loads
                 .iter()
                 .all(|load| load.is_active && !load.is_nearly_full);
         let initial = may_use_ranges.then(|| loads.clone());
         let place = |index| {
-            let partition = PartitionId(present + index);
+            let partition = PartitionId(existing + index);
             // Rotate, so that equally loaded brokers take turns.
             loads.rotate_left(1);
             place_partition(&mut loads, LogId { topic, partition }, replication, &[])
@@ -130,15 +130,15 @@ impl Cluster {
             self.brokers()
                 .filter(|broker| self.accepts_replicas(broker.id))
         };
-        let is_well = |id| self.is_active(id) && self.disk_fault(id).is_none();
-        // A broker with a disk fault comes last, like one that is down, unless no broker is better off.
-        let any_is_well = candidates().any(|broker| is_well(broker.id));
+        let is_healthy = |id| self.is_active(id) && self.disk_fault(id).is_none();
+        // A broker with a disk fault comes last, like one that is down, unless no broker is healthy.
+        let any_is_healthy = candidates().any(|broker| is_healthy(broker.id));
         candidates()
             .map(|broker| Load {
                 broker: broker.id,
                 rack: broker.rack.clone(),
                 shards: u64::from(broker.shards.max(1)),
-                is_active: is_well(broker.id) || !any_is_well && self.is_active(broker.id),
+                is_active: is_healthy(broker.id) || !any_is_healthy && self.is_active(broker.id),
                 is_nearly_full: false,
                 topic_leaders: ShardCounts::new(broker),
                 topic_replicas: ShardCounts::new(broker),
@@ -225,21 +225,21 @@ pub(super) fn transfer_leadership(loads: &mut [Load], from: BrokerId, to: Broker
     let (Some(from), Some(to)) = (find(from), find(to)) else {
         return false;
     };
-    let passes =
+    let should_transfer =
         (loads[to].leaders + 1) * loads[from].shards < loads[from].leaders * loads[to].shards;
-    loads[from].leaders -= u64::from(passes);
-    loads[to].leaders += u64::from(passes);
-    passes
+    loads[from].leaders -= u64::from(should_transfer);
+    loads[to].leaders += u64::from(should_transfer);
+    should_transfer
 }
 
-/// Extends `present` to `replication` replicas for one partition.
+/// Extends `existing` to `replication` replicas for one partition.
 fn place_partition(
     loads: &mut [Load],
     log: LogId,
     replication: usize,
-    present: &[BrokerId],
+    existing: &[BrokerId],
 ) -> Vec<BrokerId> {
-    let mut chosen = present.to_vec();
+    let mut chosen = existing.to_vec();
     while chosen.len() < replication {
         let racks: Vec<Option<String>> = loads
             .iter()
@@ -271,7 +271,7 @@ fn place_partition(
         best.topic_replicas.add(log);
         chosen.push(best.broker);
     }
-    if present.is_empty() {
+    if existing.is_empty() {
         put_leader_first(loads, log, &mut chosen);
     }
     chosen

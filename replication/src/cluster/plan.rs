@@ -336,11 +336,11 @@ impl Cluster {
     /// Returns a topic's overrides after `changes`, checked for validity and limits.
     fn merged_overrides(
         &self,
-        present: &[Override],
+        current: &[Override],
         changes: Vec<(String, Option<String>)>,
     ) -> Result<Vec<Override>, Rejection> {
-        let merged = merge_overrides(present, changes)?;
-        self.check_overrides(present, &merged)?;
+        let merged = merge_overrides(current, changes)?;
+        self.check_overrides(current, &merged)?;
         Ok(merged)
     }
 }

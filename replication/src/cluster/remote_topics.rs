@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use millrace_model::{ErrorCode, LeaderEpoch, PartitionEpoch, ProducerId, TopicId};
 
-use super::topics::unknown;
+use super::topics::unknown_topic_id;
 use super::{
     Applied, Changed, Cluster, ClusterTopic, Command, LeaderRecovery, NewTopic, Partition,
     TIERED_STORAGE, reject,
@@ -184,7 +184,7 @@ impl Cluster {
         stage: DeletionStage,
     ) -> Result<(), Rejection> {
         let Some(topic) = self.deleted.get_mut(&id).filter(|it| it.epoch == epoch) else {
-            return unknown(id);
+            return unknown_topic_id(id);
         };
         topic.stage = topic.stage.max(stage);
         if stage == DeletionStage::Purged {
@@ -195,7 +195,7 @@ impl Cluster {
 
     fn undelete(&mut self, topic: &NewTopic) -> Result<Applied, Rejection> {
         let Some(deleted) = self.deleted_topic(topic.id) else {
-            return unknown(topic.id);
+            return unknown_topic_id(topic.id);
         };
         if deleted.stage >= DeletionStage::Purging {
             let message = format!("topic `{}` is being purged", deleted.name);

@@ -72,7 +72,7 @@ impl Removals {
         bytes
     }
 
-    /// Decodes the section at the start of `body`, if there is one. Returns `None` if it is cut.
+    /// Decodes the section at the start of `body`, if there is one. Returns `None` if it is truncated.
     pub(super) fn from_section(body: &[u8]) -> Option<Self> {
         let mut removals = Self::default();
         let Some(mut rest) = body.strip_prefix(&MAGIC) else {

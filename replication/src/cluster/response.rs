@@ -52,7 +52,7 @@ pub enum Changed {
     /// A broker was added, or its epoch, state or endpoints changed.
     Broker(BrokerId),
     /// A broker is no longer registered.
-    BrokerGone(BrokerId),
+    BrokerUnregistered(BrokerId),
     /// A topic was created. Its partitions are not listed separately.
     TopicCreated(TopicId),
     /// A topic was deleted, and its data can be removed.

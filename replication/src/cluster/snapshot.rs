@@ -38,7 +38,7 @@ const VERSION: u16 = 6;
 const UNTIERED_VERSION: u16 = 5;
 
 /// The version at feature level [`LARGE_METADATA`].
-const LARGE: u16 = 4;
+const LARGE_VERSION: u16 = 4;
 
 /// The version for a state within the limits that apply below [`LARGE_METADATA`].
 const SMALL_VERSION: u16 = 3;
@@ -72,11 +72,11 @@ struct QueuesImage {
     /// The [`Companions::bits`] of each topic, in the order of the topics.
     companions: Vec<u8>,
     tokens: Vec<DelegationToken>,
-    rest: GuardedImage,
+    rest: AccessControlImage,
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct GuardedImage {
+struct AccessControlImage {
     access: AccessImage,
     rest: NamedImage,
 }
@@ -178,7 +178,7 @@ impl Cluster {
             let body = rkyv::to_bytes::<rancor::Error>(&inner).expect("memory is the only limit");
             return encode(MAGIC, NO_ACCESS_CONTROL_VERSION, &body);
         };
-        let image = GuardedImage {
+        let image = AccessControlImage {
             access,
             rest: inner,
         };
@@ -195,7 +195,15 @@ impl Cluster {
             return self.encode_v5_or_v6(image);
         }
         let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
-        encode(MAGIC, if is_large { LARGE } else { SMALL_VERSION }, &body)
+        encode(
+            MAGIC,
+            if is_large {
+                LARGE_VERSION
+            } else {
+                SMALL_VERSION
+            },
+            &body,
+        )
     }
 
     /// Decodes and validates a snapshot.
@@ -217,7 +225,7 @@ impl Cluster {
             tokens,
             rest: inner,
         } = inner;
-        let GuardedImage {
+        let AccessControlImage {
             access,
             rest: inner,
         } = inner;
@@ -305,7 +313,7 @@ impl Cluster {
                     topic: topic.name.clone(),
                     fault,
                 })?;
-            if let Some(broker) = self.unknown_among(&partition.replicas) {
+            if let Some(broker) = self.find_unknown_broker(&partition.replicas) {
                 return Err(corrupt(format!(
                     "a replica on broker {broker}, which is unknown"
                 )));
@@ -336,7 +344,7 @@ impl Cluster {
         checked.map_err(|rejection| corrupt(rejection.message))
     }
 
-    fn unknown_among(&self, replicas: &[BrokerId]) -> Option<BrokerId> {
+    fn find_unknown_broker(&self, replicas: &[BrokerId]) -> Option<BrokerId> {
         let unknown = |broker: &&BrokerId| self.broker(**broker).is_none();
         replicas.iter().find(unknown).copied()
     }
@@ -358,8 +366,10 @@ fn decode_up_to_v5(bytes: &[u8]) -> Result<TieredImage, ClusterSnapshotError> {
 
 /// Decodes a snapshot of version 1 to 4.
 fn decode_up_to_v4(bytes: &[u8]) -> Result<QueuesImage, ClusterSnapshotError> {
-    let inner = match decode(MAGIC, LARGE, bytes).or_else(|_| decode(MAGIC, SMALL_VERSION, bytes)) {
-        Ok(body) => rkyv::from_bytes::<GuardedImage, rancor::Error>(&body)
+    let inner = match decode(MAGIC, LARGE_VERSION, bytes)
+        .or_else(|_| decode(MAGIC, SMALL_VERSION, bytes))
+    {
+        Ok(body) => rkyv::from_bytes::<AccessControlImage, rancor::Error>(&body)
             .map_err(|error| corrupt(error.to_string()))?,
         Err(PrefixError::Version(
             earlier @ (NO_ACCESS_CONTROL_VERSION | NO_NAMED_CONFIGS_VERSION),
@@ -375,7 +385,7 @@ fn decode_up_to_v4(bytes: &[u8]) -> Result<QueuesImage, ClusterSnapshotError> {
 }
 
 /// Decodes a snapshot of version 1 or 2.
-fn decode_up_to_v2(bytes: &[u8], version: u16) -> Result<GuardedImage, ClusterSnapshotError> {
+fn decode_up_to_v2(bytes: &[u8], version: u16) -> Result<AccessControlImage, ClusterSnapshotError> {
     let body = decode(MAGIC, version, bytes).map_err(|_| ClusterSnapshotError::Magic)?;
     let inner = match version {
         NO_ACCESS_CONTROL_VERSION => rkyv::from_bytes::<NamedImage, rancor::Error>(&body),
@@ -384,7 +394,7 @@ fn decode_up_to_v2(bytes: &[u8], version: u16) -> Result<GuardedImage, ClusterSn
             rest: inner,
         }),
     };
-    Ok(GuardedImage {
+    Ok(AccessControlImage {
         access: AccessImage::default(),
         rest: inner.map_err(|error| corrupt(error.to_string()))?,
     })

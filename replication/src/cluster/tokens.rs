@@ -166,8 +166,8 @@ impl Cluster {
 
     fn create_token(&mut self, token: &DelegationToken) -> Result<(), Rejection> {
         let valid = || self.tokens().filter(|it| !it.has_expired(token.issued_ms));
-        let of_owner = valid().filter(|it| it.owner == token.owner).count();
-        if valid().count() >= MAX_TOKENS || of_owner >= MAX_TOKENS_PER_OWNER {
+        let owner_count = valid().filter(|it| it.owner == token.owner).count();
+        if valid().count() >= MAX_TOKENS || owner_count >= MAX_TOKENS_PER_OWNER {
             let message = format!(
                 "a cluster may have at most {MAX_TOKENS} delegation tokens, and {MAX_TOKENS_PER_OWNER} per owner; expire unused ones"
             );

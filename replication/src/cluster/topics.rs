@@ -30,11 +30,11 @@ impl Cluster {
             );
         }
         // Apply to a copy, so that the change is atomic.
-        let mut grown = self.clone();
+        let mut next = self.clone();
         let mut changes = Vec::new();
         for topic in topics {
-            grown.check_new(&topic.name, topic.id, &topic.overrides)?;
-            grown.check_partition_count(topic.partitions, 0)?;
+            next.check_new(&topic.name, topic.id, &topic.overrides)?;
+            next.check_partition_count(topic.partitions, 0)?;
             let partition = Arc::new(Partition {
                 replicas: vec![broker],
                 in_sync: vec![broker],
@@ -45,10 +45,10 @@ impl Cluster {
             let count =
                 usize::try_from(topic.partitions).expect("the partition count is within the limit");
             let partitions = vec![partition; count];
-            changes.push(grown.add_topic(&topic.name, topic.id, &topic.overrides, partitions));
+            changes.push(next.add_topic(&topic.name, topic.id, &topic.overrides, partitions));
         }
-        grown.next_producer_id = next_producer_id.max(0);
-        *self = grown;
+        next.next_producer_id = next_producer_id.max(0);
+        *self = next;
         Ok(Applied::done(changes))
     }
 
@@ -63,11 +63,11 @@ impl Cluster {
 
     pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<Applied, Rejection> {
         let Some(topic) = self.remove_topic(id) else {
-            return unknown(id);
+            return unknown_topic_id(id);
         };
         self.clear_replica_faults(|_, log| log.topic == id);
         self.record_deletion(&topic);
-        Ok(Applied::done(vec![topic.deleted()]))
+        Ok(Applied::done(vec![topic.deletion_change()]))
     }
 
     pub(super) fn create_partitions(
@@ -77,7 +77,7 @@ impl Cluster {
         assignments: &[Vec<BrokerId>],
     ) -> Result<Applied, Rejection> {
         let Some(topic) = self.topic(id) else {
-            return unknown(id);
+            return unknown_topic_id(id);
         };
         let before = topic.partition_count();
         if before != present {
@@ -205,6 +205,6 @@ pub(super) fn count_of(assignments: &[Vec<BrokerId>]) -> Result<u32, Rejection> 
         .or_else(|_| reject(ErrorCode::InvalidPartitions, "too many partitions"))
 }
 
-pub(super) fn unknown<T>(id: TopicId) -> Result<T, Rejection> {
+pub(super) fn unknown_topic_id<T>(id: TopicId) -> Result<T, Rejection> {
     reject(ErrorCode::UnknownTopicId, format!("there is no topic {id}"))
 }

@@ -107,7 +107,7 @@ impl Voters {
     }
 
     /// Resets the state at the start of this node's term.
-    pub fn lead(&mut self) {
+    pub fn start_term(&mut self) {
         self.removed_voters.clear();
     }
 
@@ -127,7 +127,7 @@ impl Voters {
             cluster,
             status,
         };
-        let step = view.learners();
+        let step = view.learner_step();
         step.or_else(|| match self.settings.target {
             0 => None,
             _ => self.promotion(&view).or_else(|| self.removal(&view)),
@@ -198,12 +198,12 @@ impl Voters {
                 true => view
                     .successor(|id| !self.should_remove(view, id))
                     .map(VoterStep::TransferLeadership),
-                false => Some(VoterStep::Change(view.off(id))),
+                false => Some(VoterStep::Change(view.removal_change(id))),
             };
         }
         let is_replaced = self.retained_voters(view).len() >= self.settings.target;
         let lost = voters().find(|id| self.is_lost(view, *id) && is_replaced);
-        lost.map(|id| VoterStep::Change(view.off(id)))
+        lost.map(|id| VoterStep::Change(view.removal_change(id)))
     }
 
     fn retained_voters(&self, view: &View<'_>) -> Vec<BrokerId> {
@@ -258,7 +258,7 @@ impl View<'_> {
     }
 
     /// Rule 1.
-    fn learners(&self) -> Option<VoterStep> {
+    fn learner_step(&self) -> Option<VoterStep> {
         let membership = &self.status.membership;
         let is_unregistered = |id: &&BrokerId| self.cluster.broker(**id).is_none();
         if let Some(id) = membership.learners.iter().find(is_unregistered) {
@@ -293,7 +293,7 @@ impl View<'_> {
     }
 
     /// Returns the change that ends a voter's vote. A registered broker stays a learner.
-    fn off(&self, voter: BrokerId) -> MembershipChange {
+    fn removal_change(&self, voter: BrokerId) -> MembershipChange {
         match self.cluster.broker(voter) {
             Some(_) => MembershipChange::Demote(voter),
             None => MembershipChange::Remove(voter),
@@ -347,7 +347,7 @@ impl View<'_> {
             );
         }
         if Some(broker) != self.leader() {
-            return Ok(VoterStep::Change(self.off(broker)));
+            return Ok(VoterStep::Change(self.removal_change(broker)));
         }
         match self.successor(|_| true) {
             Some(successor) => Ok(VoterStep::TransferLeadership(successor)),

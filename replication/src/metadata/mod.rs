@@ -80,12 +80,12 @@ pub(crate) fn reject_internal(name: &str) -> Result<(), Rejection> {
 
 /// Returns the validated overrides after `changes`, sorted by name. Their lengths are not checked.
 pub(crate) fn merge_overrides(
-    present: &[Override],
+    current: &[Override],
     changes: Vec<(String, Option<String>)>,
 ) -> Result<Vec<Override>, Rejection> {
     let reject = |message: String| Err(Rejection::new(ErrorCode::InvalidConfig, message));
     let pair = |entry: &Override| (entry.name.clone(), entry.value.clone());
-    let mut merged: BTreeMap<String, String> = present.iter().map(pair).collect();
+    let mut merged: BTreeMap<String, String> = current.iter().map(pair).collect();
     let mut changed = BTreeSet::new();
     for (name, value) in changes {
         if !changed.insert(name.clone()) {
@@ -104,7 +104,7 @@ pub(crate) fn merge_overrides(
 
 /// Validates a setting's name and value, and returns the canonical value.
 fn check_setting(name: &str, value: Option<&str>) -> Result<Option<String>, Rejection> {
-    let rejected =
+    let invalid_config =
         |error: SettingError| Rejection::new(ErrorCode::InvalidConfig, error.to_string());
     let Some(value) = value else {
         // Validate the name by setting the default value, which yields the usual error message.
@@ -113,11 +113,11 @@ fn check_setting(name: &str, value: Option<&str>) -> Result<Option<String>, Reje
         let value = default.map_or_else(String::new, |(_, value)| value);
         return TopicSettings::canonical(name, &value)
             .map(|_| None)
-            .map_err(rejected);
+            .map_err(invalid_config);
     };
     TopicSettings::canonical(name, value)
         .map(Some)
-        .map_err(rejected)
+        .map_err(invalid_config)
 }
 
 #[cfg(test)]
@@ -125,12 +125,12 @@ mod tests {
     use super::*;
 
     fn merged(
-        present: &[Override],
+        current: &[Override],
         changes: &[(&str, Option<&str>)],
     ) -> Result<Vec<Override>, Rejection> {
         let owned =
             |(name, value): &(&str, Option<&str>)| ((*name).to_owned(), value.map(str::to_owned));
-        merge_overrides(present, changes.iter().map(owned).collect())
+        merge_overrides(current, changes.iter().map(owned).collect())
     }
 
     #[test]

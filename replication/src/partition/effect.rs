@@ -50,7 +50,7 @@ pub enum Effect {
     /// offsets.
     LeadershipLost,
     /// Follower: send a message to the leader.
-    Pull {
+    SendToLeader {
         /// The leader.
         to: BrokerId,
         /// The message.

@@ -36,7 +36,7 @@ pub enum FollowerInput {
     /// The requested append failed. The log's end offsets are reported next.
     AppendFailed(ErrorCode),
     /// A truncation or reset is durable, and these are the new end offsets.
-    Cut(LogEnds),
+    Truncated(LogEnds),
     /// Time has passed.
     Tick,
 }
@@ -63,7 +63,7 @@ pub struct Follower {
     state: State,
     high_watermark: Offset,
     /// The latest watermark from the leader.
-    mark: Option<Watermark>,
+    watermark: Option<Watermark>,
     /// The last requested log start offset.
     requested_start: Offset,
     /// Number of consecutive failures.
@@ -102,7 +102,7 @@ impl Follower {
             session: start.session,
             state: State::AwaitingDurable,
             high_watermark: start.high_watermark.min(ends.durable),
-            mark: None,
+            watermark: None,
             requested_start: ends.start,
             failures: 0,
             class: PullClass::Live,
@@ -110,7 +110,7 @@ impl Follower {
             settings,
         };
         if is_planted(Planted::TruncateToHighWatermark) && follower.high_watermark > ends.start {
-            follower.cut(Effect::Truncate(follower.high_watermark), effects);
+            follower.start_truncation(Effect::Truncate(follower.high_watermark), effects);
         }
         follower.subscribe_if_log_is_idle(now, effects);
         follower
@@ -148,7 +148,7 @@ impl Follower {
                     self.back_off(now);
                 }
             }
-            FollowerInput::Cut(ends) => self.on_truncated(now, ends, effects),
+            FollowerInput::Truncated(ends) => self.on_truncated(now, ends, effects),
             FollowerInput::Tick => self.tick(now, effects),
         }
     }
@@ -211,13 +211,15 @@ impl Follower {
     /// Panics if an invariant is violated.
     pub(super) fn check(&self) {
         let ends = self.log.ends();
-        let expected = self.mark.map(|mark| mark.high_watermark.min(ends.durable));
+        let expected = self
+            .watermark
+            .map(|watermark| watermark.high_watermark.min(ends.durable));
         assert!(
             expected.is_none_or(|it| it == self.high_watermark),
             "the high watermark must be the leader's, capped at the durable end"
         );
         assert!(
-            !self.is_pulling() || (self.mark.is_some() && self.failures == 0),
+            !self.is_pulling() || (self.watermark.is_some() && self.failures == 0),
             "fetching requires a watermark from the leader"
         );
         assert!(
@@ -227,7 +229,7 @@ impl Follower {
     }
 
     /// Replaces the view of a log that is being reset.
-    pub(super) fn restored(&mut self, log: LogView) {
+    pub(super) fn on_restored(&mut self, log: LogView) {
         if self.state == State::Truncating {
             self.log = log;
         }
@@ -255,7 +257,7 @@ impl Follower {
             false => (ends.durable, ends.durable != before.durable),
         };
         if self.state == State::Pulling && is_new {
-            self.pull(effects, |session, epoch| FollowerMessage::Progress {
+            self.send_to_leader(effects, |session, epoch| FollowerMessage::Progress {
                 session,
                 epoch,
                 end: reported,
@@ -269,14 +271,14 @@ impl Follower {
 
     fn on_message(&mut self, now: Timestamp, message: LeaderMessage, effects: &mut Vec<Effect>) {
         let accepted = match message {
-            LeaderMessage::Frames(header) => self.frames(&header, effects),
-            LeaderMessage::Watermark(mark) => {
-                self.handle_watermark(mark, effects);
+            LeaderMessage::Frames(header) => self.on_frames(&header, effects),
+            LeaderMessage::Watermark(watermark) => {
+                self.handle_watermark(watermark, effects);
                 true
             }
-            LeaderMessage::Diverging { epoch, end } => self.diverging(epoch, end, effects),
+            LeaderMessage::Diverging { epoch, end } => self.on_diverging(epoch, end, effects),
             LeaderMessage::OutOfRange { log_start } => {
-                self.cut(Effect::Reset(log_start), effects);
+                self.start_truncation(Effect::Reset(log_start), effects);
                 true
             }
             LeaderMessage::Rejected(_) => false,
@@ -289,7 +291,7 @@ impl Follower {
 
     /// Requests an append if the frames start at the log's end. Returns whether the session
     /// continues.
-    fn frames(&mut self, header: &FramesHeader, effects: &mut Vec<Effect>) -> bool {
+    fn on_frames(&mut self, header: &FramesHeader, effects: &mut Vec<Effect>) -> bool {
         let end = self.log.ends().accepted;
         if header.end <= end {
             // The frames are duplicates.
@@ -298,7 +300,7 @@ impl Follower {
         if header.base != end || !self.epochs_continue(header) {
             return false;
         }
-        self.log.accepted(header.end, &header.epochs);
+        self.log.record_accepted(header.end, &header.epochs);
         effects.push(Effect::Append);
         self.handle_watermark(header.watermark, effects);
         true
@@ -320,7 +322,7 @@ impl Follower {
 
     /// Truncates the log after the leader has reported that it diverges from `end` of `epoch`.
     /// Returns `false` if the report is invalid.
-    fn diverging(&mut self, epoch: LeaderEpoch, end: Offset, effects: &mut Vec<Effect>) -> bool {
+    fn on_diverging(&mut self, epoch: LeaderEpoch, end: Offset, effects: &mut Vec<Effect>) -> bool {
         let ends = self.log.ends();
         let to = end.min(self.log.end_of_epoch(epoch).start);
         if to >= ends.accepted || self.state == State::Pulling {
@@ -330,11 +332,11 @@ impl Follower {
             true => Effect::Truncate(to),
             false => Effect::Reset(to),
         };
-        self.cut(effect, effects);
+        self.start_truncation(effect, effects);
         true
     }
 
-    fn cut(&mut self, effect: Effect, effects: &mut Vec<Effect>) {
+    fn start_truncation(&mut self, effect: Effect, effects: &mut Vec<Effect>) {
         self.unsubscribe(effects);
         self.state = State::Truncating;
         effects.push(effect);
@@ -346,7 +348,7 @@ impl Follower {
         }
         self.log.set_ends(ends);
         self.requested_start = ends.start;
-        self.mark = None;
+        self.watermark = None;
         self.set_high_watermark(self.high_watermark.min(ends.durable), effects);
         self.state = State::AwaitingDurable;
         self.subscribe_if_log_is_idle(now, effects);
@@ -376,12 +378,15 @@ impl Follower {
         self.session.number += 1;
         self.state = State::Subscribing { since: now };
         let mut position = self.log.position();
-        if self.mark.is_some_and(|mark| position.end <= mark.log_start) {
+        if self
+            .watermark
+            .is_some_and(|watermark| position.end <= watermark.log_start)
+        {
             // This leader has verified all these records, but has deleted them and may no longer
             // know their epoch. It would request a needless reset.
             position.last_epoch = None;
         }
-        self.pull(effects, |session, epoch| FollowerMessage::Subscribe {
+        self.send_to_leader(effects, |session, epoch| FollowerMessage::Subscribe {
             session,
             epoch,
             position,
@@ -389,17 +394,17 @@ impl Follower {
     }
 
     /// Handles a watermark, which implies that the leader has verified that the logs match.
-    fn handle_watermark(&mut self, mark: Watermark, effects: &mut Vec<Effect>) {
+    fn handle_watermark(&mut self, watermark: Watermark, effects: &mut Vec<Effect>) {
         self.state = State::Pulling;
         self.failures = 0;
         let newer = |before: Watermark| Watermark {
-            high_watermark: before.high_watermark.max(mark.high_watermark),
-            log_start: before.log_start.max(mark.log_start),
-            end: before.end.max(mark.end),
+            high_watermark: before.high_watermark.max(watermark.high_watermark),
+            log_start: before.log_start.max(watermark.log_start),
+            end: before.end.max(watermark.end),
         };
-        let mark = self.mark.map_or(mark, newer);
-        self.mark = Some(mark);
-        let lag = mark.end.0.saturating_sub(self.log.ends().accepted.0);
+        let watermark = self.watermark.map_or(watermark, newer);
+        self.watermark = Some(watermark);
+        let lag = watermark.end.0.saturating_sub(self.log.ends().accepted.0);
         let limit = match self.class {
             PullClass::Live => self.settings.catch_up_lag,
             PullClass::CatchUp => self.settings.catch_up_lag / 2,
@@ -417,11 +422,11 @@ impl Follower {
 
     /// Advances the high watermark and the log start offset towards the leader's.
     fn follow_watermark(&mut self, effects: &mut Vec<Effect>) {
-        let (Some(mark), ends) = (self.mark, self.log.ends()) else {
+        let (Some(watermark), ends) = (self.watermark, self.log.ends()) else {
             return;
         };
-        self.set_high_watermark(mark.high_watermark.min(ends.durable), effects);
-        let start = mark.log_start.min(self.high_watermark);
+        self.set_high_watermark(watermark.high_watermark.min(ends.durable), effects);
+        let start = watermark.log_start.min(self.high_watermark);
         if start > ends.start.max(self.requested_start) {
             self.requested_start = start;
             effects.push(Effect::SetLogStart(start));
@@ -437,25 +442,25 @@ impl Follower {
 
     fn back_off(&mut self, now: Timestamp) {
         self.failures = self.failures.saturating_add(1);
-        let pause = self.settings.backoff_ms(self.failures);
-        let until = Timestamp(now.0.saturating_add(pause));
+        let backoff_ms = self.settings.backoff_ms(self.failures);
+        let until = Timestamp(now.0.saturating_add(backoff_ms));
         self.state = State::BackingOff { until };
     }
 
     fn unsubscribe(&mut self, effects: &mut Vec<Effect>) {
         if self.is_subscribed() {
-            self.pull(effects, |session, _| FollowerMessage::Unsubscribe {
+            self.send_to_leader(effects, |session, _| FollowerMessage::Unsubscribe {
                 session,
             });
         }
     }
 
-    fn pull(
+    fn send_to_leader(
         &self,
         effects: &mut Vec<Effect>,
         message: impl FnOnce(SessionId, LeaderEpoch) -> FollowerMessage,
     ) {
-        effects.push(Effect::Pull {
+        effects.push(Effect::SendToLeader {
             to: self.leader,
             message: message(self.session, self.epoch),
         });

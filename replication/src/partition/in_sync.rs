@@ -348,19 +348,19 @@ mod tests {
 
     #[test]
     fn errors_are_distinguished() {
-        let respond = AlterResponse::from_error;
+        let classify = AlterResponse::from_error;
         assert_eq!(
-            respond(ErrorCode::IneligibleReplica),
+            classify(ErrorCode::IneligibleReplica),
             AlterResponse::NotAttempted
         );
         assert_eq!(
-            respond(ErrorCode::InvalidUpdateVersion),
+            classify(ErrorCode::InvalidUpdateVersion),
             AlterResponse::Outdated
         );
         assert_eq!(
-            respond(ErrorCode::NewLeaderElected),
+            classify(ErrorCode::NewLeaderElected),
             AlterResponse::Outdated
         );
-        assert_eq!(respond(ErrorCode::NotController), AlterResponse::Unknown);
+        assert_eq!(classify(ErrorCode::NotController), AlterResponse::Unknown);
     }
 }

@@ -17,7 +17,7 @@ use millrace_model::{
 };
 
 use super::in_sync::InSync;
-use super::member::{Member, Sending};
+use super::member::{Member, NextMessage};
 use super::planted::{Planted, is_planted};
 use super::{
     AlterResponse, Assignment, BrokerStatus, Effect, Expansion, FollowerMessage, InSyncState,
@@ -252,14 +252,14 @@ impl Leader {
             LeaderInput::LocalEnds {
                 durable,
                 streamable,
-            } => self.local_ends(now, durable, streamable, effects),
+            } => self.on_local_ends(now, durable, streamable, effects),
             LeaderInput::LogStart { start, stored } => self.set_log_start(start, stored),
             LeaderInput::CompactedEnd(end) => self.compacted_end = end,
             LeaderInput::Restart(follower, session) => self.restart = Some((follower, session)),
             LeaderInput::Message { from, message } => self.on_message(now, from, message, effects),
             LeaderInput::FramesSent { to, session, next } => {
                 if let Some(member) = self.members.get_mut(&to) {
-                    member.sent(session, next);
+                    member.record_sent(session, next);
                 }
             }
             LeaderInput::SendingFailed { to, session, code } => {
@@ -267,7 +267,7 @@ impl Leader {
                     send(effects, to, session, LeaderMessage::Rejected(code));
                 }
             }
-            LeaderInput::LossyLink(follower) => self.lossy_link(now, follower),
+            LeaderInput::LossyLink(follower) => self.on_lossy_link(now, follower),
             LeaderInput::Expand(expansion) => self.expand(now, &expansion, effects),
             LeaderInput::ProposalResponse { id, response } => {
                 self.in_sync
@@ -288,9 +288,9 @@ impl Leader {
         }
         self.retry_proposal(now, effects);
         // Advance first. Otherwise a lagging follower that has just left would rejoin immediately.
-        self.advance(effects);
+        self.advance_high_watermark(effects);
         self.propose_expansion(now, effects);
-        self.serve(now, effects);
+        self.send_to_followers(now, effects);
     }
 
     /// Returns the high watermark. All records below it are committed and readable.
@@ -360,7 +360,7 @@ impl Leader {
 
     /// Returns whether a follower has subscribed in this epoch and then lost its session.
     #[must_use]
-    pub fn has_lost(&self, follower: BrokerId) -> bool {
+    pub fn has_lost_session(&self, follower: BrokerId) -> bool {
         let member = self.members.get(&follower);
         member.is_some_and(|it| it.has_fetched() && !it.is_connected())
     }
@@ -458,11 +458,11 @@ impl Leader {
     /// durable yet.
     pub(super) fn into_log(mut self) -> LogView {
         let end = self.log.ends().durable;
-        self.log.accepted(end, &[self.own_epoch()]);
+        self.log.record_accepted(end, &[self.own_epoch()]);
         self.log
     }
 
-    fn local_ends(
+    fn on_local_ends(
         &mut self,
         now: Timestamp,
         durable: Offset,
@@ -483,7 +483,7 @@ impl Leader {
                     member.on_leader_append(ends.durable, now);
                 }
             }
-            self.log.accepted(streamable, &[self.own_epoch()]);
+            self.log.record_accepted(streamable, &[self.own_epoch()]);
             self.log.set_ends(LogEnds {
                 durable,
                 streamable,
@@ -511,7 +511,7 @@ impl Leader {
         });
     }
 
-    fn advance(&mut self, effects: &mut Vec<Effect>) {
+    fn advance_high_watermark(&mut self, effects: &mut Vec<Effect>) {
         if !self.has_min_in_sync() && !is_planted(Planted::TooFewMembers) {
             return;
         }
@@ -525,7 +525,7 @@ impl Leader {
         }
     }
 
-    fn serve(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    fn send_to_followers(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         let ends = self.log.ends();
         let watermark = Watermark {
             high_watermark: self.high_watermark,
@@ -533,9 +533,9 @@ impl Leader {
             end: ends.streamable,
         };
         for (&to, member) in &mut self.members {
-            match member.next_sending(watermark, ends.stored, now) {
+            match member.next_message(watermark, ends.stored, now) {
                 None => {}
-                Some(Sending::Frames(session, from)) => effects.push(Effect::SendFrames {
+                Some(NextMessage::Frames(session, from)) => effects.push(Effect::SendFrames {
                     to,
                     session,
                     from,
@@ -547,10 +547,10 @@ impl Leader {
                         false => PullClass::Live,
                     },
                 }),
-                Some(Sending::Watermark(session)) => {
+                Some(NextMessage::Watermark(session)) => {
                     send(effects, to, session, LeaderMessage::Watermark(watermark));
                 }
-                Some(Sending::OutOfRange(session)) => {
+                Some(NextMessage::OutOfRange(session)) => {
                     let log_start = ends.stored;
                     let message = LeaderMessage::OutOfRange { log_start };
                     send(effects, to, session, message);

@@ -114,7 +114,7 @@ impl LogView {
     }
 
     /// Records that frames of these epochs were accepted up to `end`.
-    pub(super) fn accepted(&mut self, end: Offset, epochs: &[EpochStart]) {
+    pub(super) fn record_accepted(&mut self, end: Offset, epochs: &[EpochStart]) {
         for run in epochs {
             self.epochs.assign(run.epoch, run.start);
         }

@@ -25,7 +25,7 @@ pub(super) struct Member {
     /// The follower's durable end offset, known once its log has been verified in this epoch.
     end: Option<Offset>,
     /// The last time at which the follower was caught up with the leader.
-    caught_up: Timestamp,
+    caught_up_at: Timestamp,
     /// The leader's end offset and the time at the follower's last report.
     last_report: Option<(Offset, Timestamp)>,
     pub(super) status: Option<BrokerStatus>,
@@ -48,7 +48,7 @@ struct Sender {
 
 /// The next thing to send to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sending {
+pub(super) enum NextMessage {
     Frames(SessionId, Offset),
     Watermark(SessionId),
     /// The records that the follower needs have been deleted.
@@ -62,7 +62,7 @@ impl Member {
         Self {
             session: None,
             end: None,
-            caught_up: now,
+            caught_up_at: now,
             last_report: None,
             status,
             sender: None,
@@ -83,7 +83,7 @@ impl Member {
     }
 
     /// Records a subscription whose log is a prefix of the leader's, up to `end`.
-    pub(super) fn subscribed(&mut self, session: SessionId, end: Offset) {
+    pub(super) fn record_subscription(&mut self, session: SessionId, end: Offset) {
         self.session = Some(session);
         self.end = Some(end);
         self.sender = Some(Sender {
@@ -94,7 +94,7 @@ impl Member {
     }
 
     /// Records a subscription whose log diverges. The follower's end offset becomes unknown.
-    pub(super) fn diverged(&mut self, session: SessionId, now: Timestamp) {
+    pub(super) fn record_divergence(&mut self, session: SessionId, now: Timestamp) {
         self.session = Some(session);
         self.end = None;
         self.sender = None;
@@ -107,15 +107,15 @@ impl Member {
     }
 
     /// Updates the caught-up time after a report, given the leader's current end offset.
-    pub(super) fn reported(&mut self, leader_end: Offset, now: Timestamp) {
+    pub(super) fn record_report(&mut self, leader_end: Offset, now: Timestamp) {
         let Some(end) = self.end else { return };
         if end >= leader_end {
-            self.caught_up = self.caught_up.max(now);
+            self.caught_up_at = self.caught_up_at.max(now);
         } else if let Some((_, at)) = self
             .last_report
             .filter(|(previous_end, _)| end >= *previous_end)
         {
-            self.caught_up = self.caught_up.max(at);
+            self.caught_up_at = self.caught_up_at.max(at);
         }
         self.last_report = Some((leader_end, now));
     }
@@ -130,11 +130,11 @@ impl Member {
 
     /// Measures the follower's lag from `now`.
     pub(super) fn restart_lag(&mut self, now: Timestamp) {
-        self.caught_up = self.caught_up.max(now);
+        self.caught_up_at = self.caught_up_at.max(now);
     }
 
     /// Records that frames up to `next` have been sent.
-    pub(super) fn sent(&mut self, session: SessionId, next: Offset) {
+    pub(super) fn record_sent(&mut self, session: SessionId, next: Offset) {
         if let Some(sender) = self.sender_of(session) {
             sender.is_sending = false;
             sender.next = sender.next.max(next);
@@ -151,30 +151,30 @@ impl Member {
         stopped
     }
 
-    /// Returns what to send next and marks it as sent. `mark` is the leader's watermark, and
+    /// Returns what to send next and marks it as sent. `watermark` is the leader's watermark, and
     /// `stored` is its first stored offset.
-    pub(super) fn next_sending(
+    pub(super) fn next_message(
         &mut self,
-        mark: Watermark,
+        watermark: Watermark,
         stored: Offset,
         now: Timestamp,
-    ) -> Option<Sending> {
+    ) -> Option<NextMessage> {
         let session = self.session?;
         let sender = self.sender.as_mut().filter(|sender| !sender.is_sending)?;
         if sender.next < stored {
-            self.diverged(session, now);
-            return Some(Sending::OutOfRange(session));
+            self.record_divergence(session, now);
+            return Some(NextMessage::OutOfRange(session));
         }
-        if sender.next < mark.end {
+        if sender.next < watermark.end {
             sender.is_sending = true;
-            sender.sent_watermark = Some(mark);
-            return Some(Sending::Frames(session, sender.next));
+            sender.sent_watermark = Some(watermark);
+            return Some(NextMessage::Frames(session, sender.next));
         }
-        if sender.sent_watermark == Some(mark) {
+        if sender.sent_watermark == Some(watermark) {
             return None;
         }
-        sender.sent_watermark = Some(mark);
-        Some(Sending::Watermark(session))
+        sender.sent_watermark = Some(watermark);
+        Some(NextMessage::Watermark(session))
     }
 
     /// Returns whether the follower may join the in-sync set: its broker is eligible in the epoch
@@ -190,7 +190,7 @@ impl Member {
     /// Returns the time at which the follower was last caught up, if it is behind.
     pub(super) fn lagging_since(&self, leader_end: Offset) -> Option<Timestamp> {
         let is_lagging = self.end.is_none_or(|end| end < leader_end);
-        is_lagging.then_some(self.caught_up)
+        is_lagging.then_some(self.caught_up_at)
     }
 
     /// Returns whether the follower has an active session.

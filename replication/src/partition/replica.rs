@@ -53,8 +53,8 @@ pub enum Input {
     /// The log's end offsets have changed.
     Log(LogEnds),
     /// A truncation or reset is durable, and these are the new end offsets.
-    Cut(LogEnds),
-    /// Like [`Input::Cut`], for a reset that brought the leader epochs of the records in the bucket.
+    Truncated(LogEnds),
+    /// Like [`Input::Truncated`], for a reset that brought the leader epochs of the records in the bucket.
     Restored(LogView),
     /// The caller is about to change the log of a replica that has no role and no truncation in
     /// progress. No role begins until [`Input::Resume`].
@@ -108,7 +108,7 @@ enum RequiredLogReport {
     /// No report is needed.
     Nothing,
     /// The completion of a truncation or reset.
-    Cut,
+    Truncation,
     /// The log's end offsets. A former leader knows its durable end, but not what was appended
     /// beyond it.
     Ends,
@@ -188,12 +188,12 @@ impl Replica {
                 );
             }
             Input::Log(ends) => self.log_changed(now, ends, effects),
-            Input::Cut(ends) => self.on_truncated(now, ends, effects),
-            Input::Restored(log) => self.restored(now, log, effects),
+            Input::Truncated(ends) => self.on_truncated(now, ends, effects),
+            Input::Restored(log) => self.on_restored(now, log, effects),
             Input::Suspend => self.is_suspended = true,
             Input::Resume(log) => self.resume(log),
             Input::LogFailed => self.fail(effects),
-            Input::Repaired(log) => self.repaired(log),
+            Input::Repaired(log) => self.on_repaired(log),
             Input::FromFollower { from, message } => {
                 self.handle_follower_message(now, from, message, effects);
             }
@@ -331,7 +331,7 @@ impl Replica {
                 let (log, is_truncating, session) = follower.leave(effects);
                 self.session = session;
                 let required_report = match is_truncating {
-                    true => RequiredLogReport::Cut,
+                    true => RequiredLogReport::Truncation,
                     false => RequiredLogReport::Nothing,
                 };
                 Idle {
@@ -351,12 +351,12 @@ impl Replica {
         let Some(assignment) = &self.assignment else {
             return;
         };
-        let quiet = idle.required_report == RequiredLogReport::Nothing
+        let is_log_idle = idle.required_report == RequiredLogReport::Nothing
             && idle.log.ends().is_fully_durable();
         let is_replica = assignment.replicas.contains(&self.broker);
         let Some(leader) = assignment
             .leader
-            .filter(|_| quiet && is_replica && !self.failed && !self.is_suspended)
+            .filter(|_| is_log_idle && is_replica && !self.failed && !self.is_suspended)
             .filter(|leader| *leader != self.broker || !self.awaits_comparison)
         else {
             return;
@@ -421,7 +421,7 @@ impl Replica {
         self.end_role(effects);
     }
 
-    fn repaired(&mut self, log: LogView) {
+    fn on_repaired(&mut self, log: LogView) {
         if self.failed {
             self.failed = false;
             self.high_watermark = self.high_watermark.min(log.ends().durable);
@@ -433,12 +433,14 @@ impl Replica {
         }
     }
 
-    fn restored(&mut self, now: Timestamp, log: LogView, effects: &mut Vec<Effect>) {
+    fn on_restored(&mut self, now: Timestamp, log: LogView, effects: &mut Vec<Effect>) {
         let ends = log.ends();
         match &mut self.role {
-            Role::Idle(idle) if idle.required_report == RequiredLogReport::Cut => idle.log = log,
+            Role::Idle(idle) if idle.required_report == RequiredLogReport::Truncation => {
+                idle.log = log
+            }
             Role::Idle(_) | Role::Leader(_) => {}
-            Role::Follower(follower) => follower.restored(log),
+            Role::Follower(follower) => follower.on_restored(log),
         }
         self.on_truncated(now, ends, effects);
     }
@@ -463,7 +465,7 @@ impl Replica {
     fn log_changed(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
         match &mut self.role {
             Role::Idle(idle)
-                if idle.required_report == RequiredLogReport::Cut || self.is_suspended => {}
+                if idle.required_report == RequiredLogReport::Truncation || self.is_suspended => {}
             Role::Idle(idle) => {
                 idle.required_report = RequiredLogReport::Nothing;
                 idle.log.set_ends(ends);
@@ -490,14 +492,14 @@ impl Replica {
 
     fn on_truncated(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
         match &mut self.role {
-            Role::Idle(idle) if idle.required_report == RequiredLogReport::Cut => {
+            Role::Idle(idle) if idle.required_report == RequiredLogReport::Truncation => {
                 idle.required_report = RequiredLogReport::Nothing;
                 idle.log.set_ends(ends);
                 self.high_watermark = self.high_watermark.min(ends.durable);
             }
             Role::Idle(_) | Role::Leader(_) => {}
             Role::Follower(follower) => {
-                follower.handle(now, FollowerInput::Cut(ends), effects);
+                follower.handle(now, FollowerInput::Truncated(ends), effects);
             }
         }
     }

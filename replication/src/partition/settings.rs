@@ -41,8 +41,8 @@ impl ReplicaSettings {
     /// Returns the backoff after this many consecutive failures.
     pub(super) fn backoff_ms(&self, failures: u32) -> i64 {
         let doublings = failures.saturating_sub(1).min(MAX_DOUBLINGS);
-        let pause = self.min_backoff_ms.saturating_mul(1 << doublings);
-        pause.min(self.max_backoff_ms)
+        let backoff = self.min_backoff_ms.saturating_mul(1 << doublings);
+        backoff.min(self.max_backoff_ms)
     }
 }
 

@@ -231,9 +231,9 @@ impl Quorum {
 
     /// Handles a vote request in the current term.
     pub(super) fn on_vote(&mut self, now: Timestamp, from: BrokerId, last: (Term, Index)) {
-        let free = self.hard_state.vote.is_none_or(|vote| vote == from);
+        let can_vote = self.hard_state.vote.is_none_or(|vote| vote == from);
         let leaderless = self.leader().is_none();
-        let granted = free && leaderless && self.is_up_to_date(last);
+        let granted = can_vote && leaderless && self.is_up_to_date(last);
         if granted && self.hard_state.vote.is_none() {
             self.hard_state = HardState {
                 vote: Some(from),
@@ -258,8 +258,8 @@ impl Quorum {
         let Role::Leader(leader) = &self.role else {
             return;
         };
-        let has_all = |peer: &Peer| peer.matched == self.log.last_index();
-        if self.is_voter(to) && leader.peers.get(&to).is_some_and(has_all) {
+        let is_caught_up = |peer: &Peer| peer.matched == self.log.last_index();
+        if self.is_voter(to) && leader.peers.get(&to).is_some_and(is_caught_up) {
             effects.push(Effect::Send(self.message(to, Body::CampaignNow)));
         }
     }

@@ -102,10 +102,10 @@ pub enum Effect {
         /// The proposal.
         id: ProposalId,
         /// The reason.
-        why: ProposalError,
+        reason: ProposalError,
     },
     /// A peer violated the protocol, and its message was ignored.
-    Violated {
+    ProtocolViolation {
         /// The peer.
         from: BrokerId,
         /// The violation.

@@ -106,18 +106,18 @@ impl Log {
         self.entries.get(usize::try_from(at).ok()?)
     }
 
-    /// Returns up to `count` entries and about `weight` bytes starting at `from`. The first entry
+    /// Returns up to `count` entries and about `size` bytes starting at `from`. The first entry
     /// is included regardless of its size.
-    pub(super) fn entries_from(&self, from: Index, count: usize, weight: usize) -> Vec<Entry> {
+    pub(super) fn entries_from(&self, from: Index, count: usize, size: usize) -> Vec<Entry> {
         let skip = usize::try_from(from.0 - self.base.0 - 1).expect("entries fit in memory");
-        let mut remaining = weight;
+        let mut remaining = size;
         let mut entries = Vec::new();
         for entry in self.entries.iter().skip(skip).take(count) {
-            let weight = entry.payload.estimated_size();
-            if weight > remaining && !entries.is_empty() {
+            let size = entry.payload.estimated_size();
+            if size > remaining && !entries.is_empty() {
                 break;
             }
-            remaining = remaining.saturating_sub(weight);
+            remaining = remaining.saturating_sub(size);
             entries.push(entry.clone());
         }
         entries
@@ -193,7 +193,7 @@ impl Log {
     }
 
     /// Records that a write is durable, after which the log ended with this entry.
-    pub(super) fn persisted(&mut self, index: Index, term: Term) {
+    pub(super) fn record_persisted(&mut self, index: Index, term: Term) {
         // Ignore the write if a later leader has replaced its entries meanwhile.
         if self.term_at(index) == Some(term) {
             self.durable = self.durable.max(index);

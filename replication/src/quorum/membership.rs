@@ -34,7 +34,7 @@ pub enum MembershipChange {
 
 impl Membership {
     /// Creates a membership of voters only.
-    pub fn of_voters(voters: impl IntoIterator<Item = BrokerId>) -> Self {
+    pub fn from_voters(voters: impl IntoIterator<Item = BrokerId>) -> Self {
         Self {
             voters: voters.into_iter().collect(),
             learners: BTreeSet::new(),
@@ -58,7 +58,7 @@ impl Membership {
     }
 
     /// Returns the membership after a change.
-    fn changed(&self, change: MembershipChange) -> Result<Self, ProposalError> {
+    fn with_change(&self, change: MembershipChange) -> Result<Self, ProposalError> {
         let mut changed = self.clone();
         match change {
             MembershipChange::AddLearner(node) => {
@@ -111,7 +111,7 @@ impl Quorum {
                 self.append_as_leader(Payload::Membership(membership), Some(id));
                 self.sync_members(now);
             }
-            Err(reason) => effects.push(Effect::Rejected { id, why: reason }),
+            Err(reason) => effects.push(Effect::Rejected { id, reason }),
         }
     }
 
@@ -138,7 +138,7 @@ impl Quorum {
                 return Err(ProposalError::NotCaughtUp { entries });
             }
         }
-        let changed = self.log.membership().changed(change)?;
+        let changed = self.log.membership().with_change(change)?;
         self.check_majority(now, leader, &changed)?;
         Ok(changed)
     }
@@ -181,7 +181,7 @@ impl Quorum {
             }
             _ => self.not_leader(),
         };
-        effects.push(Effect::Rejected { id, why: reason });
+        effects.push(Effect::Rejected { id, reason });
     }
 
     pub(super) fn not_leader(&self) -> ProposalError {

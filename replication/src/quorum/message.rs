@@ -60,7 +60,7 @@ pub enum Body {
         entries: Vec<Entry>,
     },
     /// The response to an append or to a complete snapshot.
-    AppendResponse(Appended),
+    AppendResponse(AppendOutcome),
     /// A chunk of a snapshot, for a follower whose next entry the leader no longer has.
     SnapshotPart {
         /// The snapshot's metadata.
@@ -85,7 +85,7 @@ pub enum Body {
 
 /// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Appended {
+pub enum AppendOutcome {
     /// The log is durable and matches the leader's up to this index.
     Matched(Index),
     /// The entry that precedes the sent ones is missing or has another term.

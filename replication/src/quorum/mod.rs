@@ -67,7 +67,7 @@ pub use limits::{
     MAX_COMMAND_LEN, MAX_MEMBERS, MAX_MESSAGE_LEN, MAX_SNAPSHOT_LEN, MAX_UNCOMMITTED,
 };
 pub use membership::{Membership, MembershipChange};
-pub use message::{Appended, Body, Message};
+pub use message::{AppendOutcome, Body, Message};
 pub use recovery::{Recovered, RecoveryError};
 pub use status::{MemberReport, PeerStatus, QuorumReport, QuorumStatus, RoleName};
 pub use step::Violation;
@@ -80,7 +80,7 @@ use millrace_model::{BrokerId, Timestamp};
 use election::AllVotersWait;
 use log::Log;
 use role::Role;
-use snapshot::Incoming;
+use snapshot::IncomingSnapshot;
 
 /// Quorum settings, which are the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub struct Quorum {
     leader_live_until: Timestamp,
     /// See [`Quorum::await_all_voters`].
     all_voters_wait: Option<AllVotersWait>,
-    incoming: Option<Incoming>,
+    incoming: Option<IncomingSnapshot>,
     /// A snapshot from the leader that is being written. Nothing is applied meanwhile.
     restoring: Option<(WriteId, Snapshot)>,
     /// A local snapshot that is being written.
@@ -154,7 +154,7 @@ struct Writes {
     outbox: Vec<Message>,
     hard_state_changed: bool,
     /// The last write with a hard state.
-    hard_write: WriteId,
+    last_hard_state_write: WriteId,
     snapshot: Option<SnapshotWrite>,
 }
 
@@ -216,10 +216,10 @@ impl Quorum {
             Input::Message(message) => {
                 let from = message.from;
                 if let Err(violation) = self.step(now, message, effects) {
-                    effects.push(Effect::Violated { from, violation });
+                    effects.push(Effect::ProtocolViolation { from, violation });
                 }
             }
-            Input::Persisted(write) => self.persisted(now, write, effects),
+            Input::Persisted(write) => self.on_persisted(now, write, effects),
             Input::Propose { id, command } => self.propose(id, command, effects),
             Input::ProposeAll(proposals) => {
                 for (id, command) in proposals {
@@ -294,7 +294,7 @@ impl Quorum {
             let end = (id, self.log.last_index(), self.log.last_term());
             self.writes.pending.push_back(end);
             if hard_state.is_some() {
-                self.writes.hard_write = id;
+                self.writes.last_hard_state_write = id;
             }
             if let Some(SnapshotWrite { snapshot, tail }) = &snapshot {
                 let slot = match tail {
@@ -319,13 +319,13 @@ impl Quorum {
         }
     }
 
-    fn persisted(&mut self, now: Timestamp, write: WriteId, effects: &mut Vec<Effect>) {
+    fn on_persisted(&mut self, now: Timestamp, write: WriteId, effects: &mut Vec<Effect>) {
         while let Some(&(id, index, term)) = self.writes.pending.front() {
             if id > write {
                 break;
             }
             self.writes.pending.pop_front();
-            self.log.persisted(index, term);
+            self.log.record_persisted(index, term);
         }
         if let Some((_, snapshot)) = self.restoring.take_if(|(id, _)| *id <= write) {
             self.applied = snapshot.meta.index;
@@ -355,7 +355,7 @@ impl Quorum {
     fn is_term_durable(&self) -> bool {
         let Writes {
             pending,
-            hard_write,
+            last_hard_state_write: hard_write,
             ..
         } = &self.writes;
         let is_written = pending.front().is_none_or(|(id, ..)| id > hard_write);

@@ -23,7 +23,7 @@ impl Recovered {
         let first = Entry {
             index: Index::ZERO.next(),
             term: Term::default(),
-            payload: Payload::Membership(Membership::of_voters(voters)),
+            payload: Payload::Membership(Membership::from_voters(voters)),
         };
         Self {
             entries: vec![first],

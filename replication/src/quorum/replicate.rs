@@ -8,7 +8,8 @@ use super::peer::{Mode, Peer};
 use super::role::Leader;
 use super::step::Violation;
 use super::{
-    Appended, Body, Effect, Entry, Index, Payload, ProposalError, ProposalId, Quorum, Role, Term,
+    AppendOutcome, Body, Effect, Entry, Index, Payload, ProposalError, ProposalId, Quorum, Role,
+    Term,
 };
 
 impl Quorum {
@@ -153,7 +154,7 @@ impl Quorum {
                 return Err(Violation::ConflictsWithCommitted(previous));
             }
             let (hint, hint_term) = self.log.match_hint(previous.previous(), previous_term);
-            let response = Appended::Mismatch {
+            let response = AppendOutcome::Mismatch {
                 previous,
                 hint,
                 hint_term,
@@ -174,10 +175,11 @@ impl Quorum {
         self.commit = self.commit.max(commit.min(end));
         if is_heartbeat && self.is_term_durable() {
             // Respond immediately. Waiting for a slow write could cost the leader its majority.
-            let response = Body::AppendResponse(Appended::Matched(end.min(self.log.durable())));
+            let response =
+                Body::AppendResponse(AppendOutcome::Matched(end.min(self.log.durable())));
             effects.push(Effect::Send(self.message(from, response)));
         } else {
-            self.send_when_durable(from, Body::AppendResponse(Appended::Matched(end)));
+            self.send_when_durable(from, Body::AppendResponse(AppendOutcome::Matched(end)));
         }
         Ok(())
     }
@@ -186,7 +188,7 @@ impl Quorum {
         &mut self,
         now: Timestamp,
         from: BrokerId,
-        response: Appended,
+        response: AppendOutcome,
     ) -> Result<(), Violation> {
         let Role::Leader(leader) = &mut self.role else {
             return Ok(());
@@ -196,11 +198,11 @@ impl Quorum {
         };
         peer.last_contact = now;
         match response {
-            Appended::Matched(index) if index > self.log.last_index() => {
+            AppendOutcome::Matched(index) if index > self.log.last_index() => {
                 return Err(Violation::BeyondLog(index));
             }
-            Appended::Matched(index) => peer.confirm(index),
-            Appended::Mismatch {
+            AppendOutcome::Matched(index) => peer.confirm(index),
+            AppendOutcome::Mismatch {
                 previous,
                 hint,
                 hint_term,
@@ -212,9 +214,9 @@ impl Quorum {
                 } else {
                     match_hint
                 };
-                let votes = self.log.membership().voters.contains(&from);
+                let is_voter = self.log.membership().voters.contains(&from);
                 peer.has_lost_entries = hint < peer.matched;
-                match hint < peer.matched && !votes {
+                match hint < peer.matched && !is_voter {
                     true => peer.restart_from(match_hint),
                     false => peer.reject(previous, match_hint),
                 }
@@ -275,7 +277,7 @@ impl Quorum {
                     true => proposal = Some(id),
                     false => effects.push(Effect::Rejected {
                         id,
-                        why: ProposalError::Superseded,
+                        reason: ProposalError::Superseded,
                     }),
                 }
             }
@@ -298,7 +300,7 @@ impl Quorum {
             self.proposals.pop_first();
             effects.push(Effect::Rejected {
                 id,
-                why: ProposalError::Unknown,
+                reason: ProposalError::Unknown,
             });
         }
     }

@@ -9,13 +9,13 @@ use super::peer::Mode;
 use super::role::Leader;
 use super::step::Violation;
 use super::{
-    Appended, Body, Effect, Index, LogTail, MAX_SNAPSHOT_LEN, Quorum, Role, Snapshot, SnapshotMeta,
-    SnapshotWrite,
+    AppendOutcome, Body, Effect, Index, LogTail, MAX_SNAPSHOT_LEN, Quorum, Role, Snapshot,
+    SnapshotMeta, SnapshotWrite,
 };
 
 /// A partly received snapshot.
 #[derive(Debug)]
-pub(super) struct Incoming {
+pub(super) struct IncomingSnapshot {
     meta: SnapshotMeta,
     total: u64,
     data: Vec<u8>,
@@ -102,12 +102,12 @@ impl Quorum {
             self.commit = self.commit.max(index);
         }
         if index <= self.commit {
-            self.send_when_durable(from, Body::AppendResponse(Appended::Matched(index)));
+            self.send_when_durable(from, Body::AppendResponse(AppendOutcome::Matched(index)));
             return;
         }
         let partial = self.incoming.take();
         let partial = partial.filter(|partial| partial.meta == meta && partial.total == total);
-        let mut incoming = partial.unwrap_or(Incoming {
+        let mut incoming = partial.unwrap_or(IncomingSnapshot {
             meta,
             total,
             data: Vec::new(),
@@ -125,7 +125,7 @@ impl Quorum {
             meta: incoming.meta,
             data: incoming.data.into(),
         });
-        self.send_when_durable(from, Body::AppendResponse(Appended::Matched(index)));
+        self.send_when_durable(from, Body::AppendResponse(AppendOutcome::Matched(index)));
     }
 
     fn install(&mut self, snapshot: Snapshot) {
@@ -142,7 +142,7 @@ impl Quorum {
         now: Timestamp,
         from: BrokerId,
         snapshot_index: Index,
-        has: u64,
+        received_bytes: u64,
     ) -> Result<(), Violation> {
         let Role::Leader(Leader { peers, .. }) = &mut self.role else {
             return Ok(());
@@ -158,10 +158,10 @@ impl Quorum {
         } = &mut peer.mode
             && *index == snapshot_index
         {
-            if has > self.log.snapshot().data.len() as u64 {
-                return Err(Violation::BeyondSnapshot(has));
+            if received_bytes > self.log.snapshot().data.len() as u64 {
+                return Err(Violation::BeyondSnapshot(received_bytes));
             }
-            (*received, *is_in_flight) = (has, false);
+            (*received, *is_in_flight) = (received_bytes, false);
         }
         Ok(())
     }

@@ -6,8 +6,8 @@ use millrace_model::{BrokerId, Timestamp};
 
 use super::limits::{MAX_INDEX, MAX_MEMBERS, MAX_TERM, MAX_TERM_STEP, NO_BROKER};
 use super::{
-    Appended, Body, Effect, Entry, Index, MAX_SNAPSHOT_LEN, Membership, Message, Payload, Quorum,
-    Role, Term,
+    AppendOutcome, Body, Effect, Entry, Index, MAX_SNAPSHOT_LEN, Membership, Message, Payload,
+    Quorum, Role, Term,
 };
 
 /// A protocol violation, which a correct peer never commits.
@@ -149,7 +149,7 @@ impl Quorum {
     fn respond_to_stale_term(&mut self, message: &Message) {
         let body = match message.body {
             Body::Vote { .. } => Body::VoteResponse { granted: false },
-            Body::Append { previous, .. } => Body::AppendResponse(Appended::Mismatch {
+            Body::Append { previous, .. } => Body::AppendResponse(AppendOutcome::Mismatch {
                 previous,
                 hint: Index::ZERO,
                 hint_term: Term::default(),
@@ -226,11 +226,11 @@ impl Quorum {
     }
 }
 
-fn check_position(index: Index, term: Term, now: Term) -> Result<(), Violation> {
+fn check_position(index: Index, term: Term, message_term: Term) -> Result<(), Violation> {
     if index.0 > MAX_INDEX {
         return Err(Violation::Index(index));
     }
-    if term > now {
+    if term > message_term {
         return Err(Violation::FutureTerm(term));
     }
     Ok(())
@@ -240,14 +240,14 @@ fn check_entries(
     previous: Index,
     previous_term: Term,
     entries: &[Entry],
-    now: Term,
+    message_term: Term,
 ) -> Result<(), Violation> {
     let (mut last, mut term) = (previous, previous_term);
     for entry in entries {
         if entry.index != last.next() || entry.term < term {
             return Err(Violation::Order(entry.index));
         }
-        check_position(entry.index, entry.term, now)?;
+        check_position(entry.index, entry.term, message_term)?;
         if let Payload::Membership(membership) = &entry.payload {
             check_membership(membership)?;
         }
@@ -261,14 +261,14 @@ fn check_membership(membership: &Membership) -> Result<(), Violation> {
     let is_valid = !voters.is_empty()
         && voters.is_disjoint(learners)
         && voters.len() + learners.len() <= MAX_MEMBERS
-        && !has_no_members(voters)
-        && !has_no_members(learners);
+        && !has_reserved_id(voters)
+        && !has_reserved_id(learners);
     match is_valid {
         true => Ok(()),
         false => Err(Violation::Membership),
     }
 }
 
-fn has_no_members(members: &BTreeSet<BrokerId>) -> bool {
+fn has_reserved_id(members: &BTreeSet<BrokerId>) -> bool {
     members.contains(&NO_BROKER)
 }

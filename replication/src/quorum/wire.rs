@@ -7,7 +7,7 @@
 //! (u32) followed by its bytes.
 //!
 //! Trailing bytes are an error. So is a count or length that exceeds the remaining input, so that a
-//! peer cannot trigger a large allocation. `tests/quorum_golden.rs` pins the format.
+//! peer cannot trigger a large allocation. `tests/golden_files.rs` pins the format.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use millrace_model::BrokerId;
 
 use super::limits::{MAX_MESSAGE_ENTRIES, NO_BROKER};
 use super::{
-    Appended, Body, Entry, HardState, Index, MAX_COMMAND_LEN, MAX_MEMBERS, MAX_MESSAGE_LEN,
+    AppendOutcome, Body, Entry, HardState, Index, MAX_COMMAND_LEN, MAX_MEMBERS, MAX_MESSAGE_LEN,
     Membership, Message, Payload, SnapshotMeta, Term,
 };
 
@@ -208,8 +208,8 @@ impl Body {
             Self::Vote { .. } => 3,
             Self::VoteResponse { .. } => 4,
             Self::Append { .. } => 5,
-            Self::AppendResponse(Appended::Matched(_)) => 6,
-            Self::AppendResponse(Appended::Mismatch { .. }) => 7,
+            Self::AppendResponse(AppendOutcome::Matched(_)) => 6,
+            Self::AppendResponse(AppendOutcome::Mismatch { .. }) => 7,
             Self::SnapshotPart { .. } => 8,
             Self::SnapshotResponse { .. } => 9,
             Self::CampaignNow => 10,
@@ -248,8 +248,8 @@ impl Body {
                 put_count(out, entries.len());
                 entries.iter().for_each(|entry| entry.put(out));
             }
-            Self::AppendResponse(Appended::Matched(index)) => out.put_u64_le(index.0),
-            Self::AppendResponse(Appended::Mismatch {
+            Self::AppendResponse(AppendOutcome::Matched(index)) => out.put_u64_le(index.0),
+            Self::AppendResponse(AppendOutcome::Mismatch {
                 previous,
                 hint,
                 hint_term,
@@ -299,10 +299,10 @@ impl Body {
                 commit: Index(reader.u64()?),
                 entries: reader.entries()?,
             },
-            6 => Self::AppendResponse(Appended::Matched(Index(reader.u64()?))),
+            6 => Self::AppendResponse(AppendOutcome::Matched(Index(reader.u64()?))),
             7 => {
                 let (hint, hint_term) = (Index(reader.u64()?), Term(reader.u64()?));
-                Self::AppendResponse(Appended::Mismatch {
+                Self::AppendResponse(AppendOutcome::Mismatch {
                     previous: Index(reader.u64()?),
                     hint,
                     hint_term,

@@ -72,7 +72,7 @@ fn a_short_overload_moves_leaders_but_no_large_partition() {
     world.create(96, 3, 1000 * GIB);
     skew(&mut world, FIRST);
     assert_eq!(world.run(30), 0);
-    assert!(world.run(600) > 0 && world.started.iter().all(|it| !it.copies()));
+    assert!(world.run(600) > 0 && world.started.iter().all(|it| !it.adds_replica()));
 }
 
 #[test]

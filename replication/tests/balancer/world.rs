@@ -172,7 +172,7 @@ impl World {
         for _ in 0..seconds / self.round_seconds {
             self.catch_up();
             for next in self.plan().moves {
-                if !next.copies() || self.cluster.active_reassignments() < 4 {
+                if !next.adds_replica() || self.cluster.active_reassignments() < 4 {
                     self.start(next);
                 }
             }
@@ -217,7 +217,7 @@ impl World {
         assert!(next.is_valid(&self.cluster), "{next:?}");
         let before = self.cluster.partition(next.log).unwrap().clone();
         self.apply(&next.command());
-        if !next.copies() {
+        if !next.adds_replica() {
             self.apply(&Command::ElectLeaders {
                 kind: ElectionKind::Preferred,
                 partitions: vec![next.log],

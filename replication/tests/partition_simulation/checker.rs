@@ -55,7 +55,7 @@ impl Checker {
     }
 
     /// Checks a leader's high watermark.
-    pub(crate) fn leader_watermark(
+    pub(crate) fn check_leader_watermark(
         &mut self,
         broker: u32,
         epoch: u32,
@@ -82,7 +82,7 @@ impl Checker {
     }
 
     /// Checks a follower's high watermark.
-    pub(crate) fn follower_watermark(
+    pub(crate) fn check_follower_watermark(
         &mut self,
         broker: u32,
         watermark: u64,
@@ -98,7 +98,7 @@ impl Checker {
     }
 
     /// Records a truncation, or a restart if `end` is 0. Later offsets must be compared again.
-    pub(crate) fn cut(&mut self, broker: u32, end: u64) {
+    pub(crate) fn record_truncation(&mut self, broker: u32, end: u64) {
         let previous = self.high_watermarks.entry(broker).or_default();
         *previous = end.min(*previous);
         let compared = self.compared.entry(broker).or_default();
@@ -110,13 +110,13 @@ impl Checker {
         let from = log.start().max(*compared);
         *compared = end.max(*compared);
         for offset in from..end {
-            self.one_record(broker, offset, log.record(offset))?;
+            self.check_record(broker, offset, log.record(offset))?;
         }
         Ok(())
     }
 
     /// Checks that the record at an offset never changes.
-    fn one_record(&self, broker: u32, offset: u64, actual: Option<Record>) -> CheckResult {
+    fn check_record(&self, broker: u32, offset: u64, actual: Option<Record>) -> CheckResult {
         let at = usize::try_from(offset).unwrap();
         let committed = self.committed.get(at).copied().flatten();
         ensure!(
@@ -127,7 +127,7 @@ impl Checker {
     }
 
     /// Checks records that became durable in a log.
-    pub(crate) fn became_durable(&mut self, broker: u32, from: u64, log: &SimLog) -> CheckResult {
+    pub(crate) fn check_durable(&mut self, broker: u32, from: u64, log: &SimLog) -> CheckResult {
         for offset in from.max(log.start())..log.durable() {
             let record = log.record(offset).expect("a durable record exists");
             let first = *self.durable.entry((record.epoch, offset)).or_insert(record);
@@ -140,7 +140,7 @@ impl Checker {
     }
 
     /// Checks a batch that was acknowledged with `acks=all`.
-    pub(crate) fn acknowledged(&mut self, base: u64, records: &[Record]) -> CheckResult {
+    pub(crate) fn check_acknowledged(&mut self, base: u64, records: &[Record]) -> CheckResult {
         self.acknowledged += 1;
         for (record, offset) in records.iter().zip(base..) {
             let at = usize::try_from(offset).unwrap();
@@ -153,10 +153,15 @@ impl Checker {
     }
 
     /// Checks records that were delivered to a consumer.
-    pub(crate) fn consumed(&mut self, broker: u32, from: u64, records: &[Record]) -> CheckResult {
+    pub(crate) fn check_consumed(
+        &mut self,
+        broker: u32,
+        from: u64,
+        records: &[Record],
+    ) -> CheckResult {
         for (record, offset) in records.iter().zip(from..) {
             self.read += 1;
-            self.one_record(broker, offset, Some(*record))?;
+            self.check_record(broker, offset, Some(*record))?;
         }
         Ok(())
     }
@@ -189,7 +194,7 @@ impl Checker {
     pub(crate) fn check_candidate_records(&self, broker: u32, log: &SimLog) -> CheckResult {
         self.check_candidate(broker, log)?;
         for offset in log.start()..self.committed_end() {
-            self.one_record(broker, offset, log.record(offset))?;
+            self.check_record(broker, offset, log.record(offset))?;
         }
         Ok(())
     }

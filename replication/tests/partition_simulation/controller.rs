@@ -15,7 +15,7 @@ pub(crate) const SESSION_MS: i64 = 400;
 #[derive(Clone, Debug, Default)]
 struct Broker {
     /// The process incarnation that registered.
-    boot: u64,
+    incarnation: u64,
     broker_epoch: u64,
     registered_at: u64,
     fenced: bool,
@@ -91,11 +91,17 @@ impl Controller {
 
     /// Registers a broker incarnation and returns its broker epoch. Late registrations of earlier
     /// incarnations are ignored.
-    pub(crate) fn register(&mut self, id: u32, boot: u64, clean: bool, now: i64) -> Option<u64> {
-        let registered_boot = self.brokers[id as usize].boot;
-        if boot > registered_boot {
+    pub(crate) fn register(
+        &mut self,
+        id: u32,
+        incarnation: u64,
+        clean: bool,
+        now: i64,
+    ) -> Option<u64> {
+        let registered_incarnation = self.brokers[id as usize].incarnation;
+        if incarnation > registered_incarnation {
             // The first start cannot have lost data.
-            let first = self.brokers[id as usize].boot == 0;
+            let first = self.brokers[id as usize].incarnation == 0;
             self.fence(id);
             if !clean && !first {
                 self.remove_from_isr(id);
@@ -104,14 +110,14 @@ impl Controller {
             self.last_broker_epoch += 1;
             self.version += 1;
             self.brokers[id as usize] = Broker {
-                boot,
+                incarnation,
                 broker_epoch: self.last_broker_epoch,
                 registered_at: self.version,
                 fenced: true,
                 last_seen: now,
             };
         }
-        (boot >= registered_boot).then(|| self.brokers[id as usize].broker_epoch)
+        (incarnation >= registered_incarnation).then(|| self.brokers[id as usize].broker_epoch)
     }
 
     /// Handles a heartbeat, which reports the broker's metadata progress.

@@ -15,7 +15,7 @@ pub(crate) enum Fault {
     CutFromController,
     SlowDisk,
     FullDisk,
-    Storm,
+    UnreliableNetwork,
     MovedLeader,
     Deletion,
     LostMessage,
@@ -35,7 +35,7 @@ pub(crate) const CHOICES: [Fault; 12] = [
     Fault::CutFromController,
     Fault::SlowDisk,
     Fault::FullDisk,
-    Fault::Storm,
+    Fault::UnreliableNetwork,
     Fault::MovedLeader,
     Fault::Deletion,
 ];

@@ -86,14 +86,14 @@ impl SimLog {
     }
 
     /// Completes a write up to `end`.
-    pub(crate) fn written(&mut self, end: u64) {
+    pub(crate) fn complete_write(&mut self, end: u64) {
         self.durable = self.durable.max(end.min(self.end()));
     }
 
     /// Removes every batch that extends beyond `to`. The rest is durable.
     pub(crate) fn truncate(&mut self, to: u64) {
         let to = self.record(to).map_or(to, |record| record.batch);
-        self.keep(to);
+        self.discard_from(to);
         self.durable = self.end();
     }
 
@@ -104,7 +104,7 @@ impl SimLog {
 
     /// Removes the records of a failed write.
     pub(crate) fn truncate_unwritten(&mut self) {
-        self.keep(self.durable);
+        self.discard_from(self.durable);
     }
 
     pub(crate) fn set_start(&mut self, start: u64) {
@@ -125,11 +125,11 @@ impl SimLog {
                 end += 1;
             }
         }
-        self.keep(end);
+        self.discard_from(end);
         self.durable = self.end();
     }
 
-    fn keep(&mut self, end: u64) {
+    fn discard_from(&mut self, end: u64) {
         self.reserved_end = 0;
         let keep = usize::try_from(end.saturating_sub(self.start)).unwrap();
         self.records.truncate(keep);

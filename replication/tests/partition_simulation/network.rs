@@ -31,9 +31,9 @@ pub(crate) struct Network {
     random: fastrand::Rng,
     pub(crate) conditions: NetworkConditions,
     /// The blocked directions.
-    pub(crate) cut: BTreeSet<(Address, Address)>,
+    pub(crate) cut_links: BTreeSet<(Address, Address)>,
     /// The arrival time of the last message in each direction.
-    last: BTreeMap<(Address, Address), i64>,
+    last_arrivals: BTreeMap<(Address, Address), i64>,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
     pub(crate) reordered: u64,
@@ -44,8 +44,8 @@ impl Network {
         Self {
             random: fastrand::Rng::with_seed(seed),
             conditions: QUIET,
-            cut: BTreeSet::new(),
-            last: BTreeMap::new(),
+            cut_links: BTreeSet::new(),
+            last_arrivals: BTreeMap::new(),
             lost: 0,
             duplicated: 0,
             reordered: 0,
@@ -55,12 +55,12 @@ impl Network {
     /// Returns zero, one or two arrival times for a message that is sent now.
     pub(crate) fn arrivals(&mut self, from: Address, to: Address, now: i64) -> Vec<i64> {
         let conditions = self.conditions;
-        if self.cut.contains(&(from, to)) || self.roll(conditions.loss) {
+        if self.cut_links.contains(&(from, to)) || self.roll(conditions.loss) {
             self.lost += 1;
             return Vec::new();
         }
         let delay = self.random.i64(1..=conditions.max_delay_ms);
-        let last = self.last.entry((from, to)).or_insert(0);
+        let last = self.last_arrivals.entry((from, to)).or_insert(0);
         let mut at = now + delay;
         if self.random.u32(0..1000) < conditions.reorder {
             self.reordered += 1;
@@ -76,7 +76,7 @@ impl Network {
         arrivals
     }
 
-    fn roll(&mut self, in_thousand: u32) -> bool {
-        self.random.u32(0..1000) < in_thousand
+    fn roll(&mut self, per_mille: u32) -> bool {
+        self.random.u32(0..1000) < per_mille
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct Node {
     pub(crate) id: u32,
     pub(crate) log: SimLog,
     /// The process incarnation. Events of earlier incarnations are dropped.
-    pub(crate) boot: u64,
+    pub(crate) incarnation: u64,
     pub(crate) is_up: bool,
     /// Whether the last shutdown was clean.
     pub(crate) clean: bool,
@@ -49,7 +49,7 @@ impl Node {
         Self {
             id,
             log: SimLog::default(),
-            boot: 1,
+            incarnation: 1,
             is_up: true,
             clean: false,
             paused_until: 0,
@@ -76,13 +76,13 @@ impl Node {
     /// Stops the process. Only the durable part of the log remains.
     pub(crate) fn stop(&mut self, clean: bool, torn: usize) {
         if clean {
-            self.log.written(u64::MAX);
+            self.log.complete_write(u64::MAX);
         } else {
             self.log.crash(torn);
         }
         self.is_up = false;
         self.clean = clean;
-        self.boot += 1;
+        self.incarnation += 1;
         self.broker_epoch = None;
         self.seen_version = 0;
         self.replica = None;

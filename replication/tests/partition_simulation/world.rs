@@ -38,11 +38,11 @@ enum Payload {
     ToLeader(FollowerMessage),
     ToFollower(SessionId, LeaderMessage, Vec<Record>),
     Register {
-        boot: u64,
+        incarnation: u64,
         clean: bool,
     },
     Registered {
-        boot: u64,
+        incarnation: u64,
         broker_epoch: u64,
     },
     Heartbeat {
@@ -51,12 +51,12 @@ enum Payload {
     },
     Image(Image),
     Alter {
-        boot: u64,
+        incarnation: u64,
         broker_epoch: u64,
         proposal: Proposal,
     },
     Altered {
-        boot: u64,
+        incarnation: u64,
         id: ProposalId,
         response: AlterResponse,
     },
@@ -71,18 +71,18 @@ enum Event {
     },
     Written {
         node: u32,
-        boot: u64,
+        incarnation: u64,
         number: u64,
     },
-    Cut {
+    Truncated {
         node: u32,
-        boot: u64,
+        incarnation: u64,
         to: u64,
         reset: bool,
     },
     Read {
         node: u32,
-        boot: u64,
+        incarnation: u64,
         to: u32,
         session: SessionId,
         from: u64,
@@ -90,12 +90,12 @@ enum Event {
     },
     Tick {
         node: u32,
-        boot: u64,
+        incarnation: u64,
         at: i64,
     },
     AlterTimeout {
         node: u32,
-        boot: u64,
+        incarnation: u64,
         id: ProposalId,
     },
     StreamLost {
@@ -112,7 +112,7 @@ enum Event {
         from: Address,
         to: Address,
     },
-    EndFaults,
+    RestoreNetwork,
     Heal,
 }
 
@@ -205,12 +205,12 @@ impl World {
                 .remove(&(at, sequence))
                 .expect("the event was just found");
             self.now = at;
-            if let Some(until) = self.pause_of(&event) {
+            if let Some(until) = self.paused_until(&event) {
                 self.schedule(until, event);
                 continue;
             }
             self.step(event)?;
-            self.announce();
+            self.broadcast_image();
             self.check_candidates()?;
         }
         self.check_healed()?;
@@ -231,43 +231,55 @@ impl World {
     fn step(&mut self, event: Event) -> CheckResult {
         match event {
             Event::Deliver { from, to, payload } => return self.deliver(from, to, payload),
-            Event::Written { node, boot, number } if self.is_current_boot(node, boot) => {
-                return self.written(node, number);
-            }
-            Event::Cut {
+            Event::Written {
                 node,
-                boot,
+                incarnation,
+                number,
+            } if self.is_current_incarnation(node, incarnation) => {
+                return self.on_written(node, number);
+            }
+            Event::Truncated {
+                node,
+                incarnation,
                 to,
                 reset,
-            } if self.is_current_boot(node, boot) => {
+            } if self.is_current_incarnation(node, incarnation) => {
                 self.record_trace(|| format!("broker {node}: log cut to {to}"));
-                self.checker.cut(node, to);
+                self.checker.record_truncation(node, to);
                 let log = &mut self.node(node).log;
                 match reset {
                     true => log.reset(to),
                     false => log.truncate(to),
                 }
                 let ends = log.ends();
-                self.checker.cut(node, ends.accepted.0);
-                return self.input(node, Input::Cut(ends));
+                self.checker.record_truncation(node, ends.accepted.0);
+                return self.input(node, Input::Truncated(ends));
             }
             Event::Read {
                 node,
-                boot,
+                incarnation,
                 to,
                 session,
                 from,
                 watermark,
-            } if self.is_current_boot(node, boot) => {
+            } if self.is_current_incarnation(node, incarnation) => {
                 return self.read(node, (to, session), from, watermark);
             }
-            Event::Tick { node, boot, at } if self.is_current_boot(node, boot) => {
+            Event::Tick {
+                node,
+                incarnation,
+                at,
+            } if self.is_current_incarnation(node, incarnation) => {
                 if self.node(node).tick_at == Some(at) {
                     self.node(node).tick_at = None;
                     return self.input(node, Input::Tick);
                 }
             }
-            Event::AlterTimeout { node, boot, id } if self.is_current_boot(node, boot) => {
+            Event::AlterTimeout {
+                node,
+                incarnation,
+                id,
+            } if self.is_current_incarnation(node, incarnation) => {
                 let response = AlterResponse::Unknown;
                 return self.input(
                     node,
@@ -288,13 +300,13 @@ impl World {
                 self.node(node).is_up = true;
             }
             Event::HealLink { from, to } => {
-                self.network.cut.remove(&(from, to));
+                self.network.cut_links.remove(&(from, to));
             }
-            Event::EndFaults => self.network.conditions = QUIET,
+            Event::RestoreNetwork => self.network.conditions = QUIET,
             Event::Heal => self.heal(),
             // Events of an earlier incarnation.
             Event::Written { .. }
-            | Event::Cut { .. }
+            | Event::Truncated { .. }
             | Event::Read { .. }
             | Event::Tick { .. }
             | Event::AlterTimeout { .. } => {}
@@ -327,7 +339,7 @@ impl World {
                 self.effect(id, effect, frames, &mut inputs)?;
             }
             frames = &[];
-            self.settle(id)?;
+            self.after_input(id)?;
         }
         Ok(())
     }
@@ -339,7 +351,7 @@ impl World {
         frames: &[Record],
         inputs: &mut VecDeque<Input>,
     ) -> CheckResult {
-        let boot = self.nodes[id as usize].boot;
+        let incarnation = self.nodes[id as usize].incarnation;
         match effect {
             Effect::HighWatermark(Offset(watermark)) => {
                 let node = &self.nodes[id as usize];
@@ -351,10 +363,11 @@ impl World {
                     Role::Leader(leader) => {
                         let epoch = leader.epoch().0;
                         self.checker
-                            .leader_watermark(id, epoch, watermark, &node.log)?;
+                            .check_leader_watermark(id, epoch, watermark, &node.log)?;
                     }
                     Role::Follower(_) => {
-                        self.checker.follower_watermark(id, watermark, &node.log)?;
+                        self.checker
+                            .check_follower_watermark(id, watermark, &node.log)?;
                     }
                     Role::Idle(_) => {}
                 }
@@ -375,14 +388,14 @@ impl World {
                     id,
                     CONTROLLER,
                     &Payload::Alter {
-                        boot,
+                        incarnation,
                         broker_epoch,
                         proposal,
                     },
                 );
                 let timeout = Event::AlterTimeout {
                     node: id,
-                    boot,
+                    incarnation,
                     id: proposed,
                 };
                 self.schedule_after(ALTER_TIMEOUT_MS, timeout);
@@ -408,7 +421,7 @@ impl World {
                 };
                 let read = Event::Read {
                     node: id,
-                    boot,
+                    incarnation,
                     to,
                     session,
                     from,
@@ -417,7 +430,7 @@ impl World {
                 self.schedule_after(wait, read);
             }
             Effect::Resign => return Err(Violation(format!("broker {id} resigns"))),
-            Effect::Pull { to, message } => {
+            Effect::SendToLeader { to, message } => {
                 if let FollowerMessage::Subscribe { session, .. } = message {
                     self.node(id).session = Some(session);
                 }
@@ -428,8 +441,8 @@ impl World {
                 self.write(id);
                 inputs.push_back(Input::Log(self.node(id).log.ends()));
             }
-            Effect::Truncate(Offset(to)) => self.cut(id, to, false),
-            Effect::Reset(Offset(to)) => self.cut(id, to, true),
+            Effect::Truncate(Offset(to)) => self.schedule_truncation(id, to, false),
+            Effect::Reset(Offset(to)) => self.schedule_truncation(id, to, true),
             Effect::SetLogStart(Offset(start)) => {
                 self.node(id).log.set_start(start);
                 inputs.push_back(Input::Log(self.node(id).log.ends()));
@@ -439,14 +452,14 @@ impl World {
         Ok(())
     }
 
-    fn cut(&mut self, node: u32, to: u64, reset: bool) {
-        let boot = self.node(node).boot;
+    fn schedule_truncation(&mut self, node: u32, to: u64, reset: bool) {
+        let incarnation = self.node(node).incarnation;
         let wait = self.node(node).disk_ms;
         self.schedule_after(
             wait,
-            Event::Cut {
+            Event::Truncated {
                 node,
-                boot,
+                incarnation,
                 to,
                 reset,
             },
@@ -454,7 +467,7 @@ impl World {
     }
 
     /// Acknowledges batches and sets the broker's timer after each input.
-    fn settle(&mut self, id: u32) -> CheckResult {
+    fn after_input(&mut self, id: u32) -> CheckResult {
         let node = &mut self.nodes[id as usize];
         let Some(replica) = &node.replica else {
             return Ok(());
@@ -470,7 +483,8 @@ impl World {
                 if end > leader.acknowledged_end(batch.acks).0 {
                     node.waiting.push(batch);
                 } else if batch.acks == Acks::All {
-                    self.checker.acknowledged(batch.base, &batch.records)?;
+                    self.checker
+                        .check_acknowledged(batch.base, &batch.records)?;
                 }
             }
         }
@@ -480,8 +494,15 @@ impl World {
             && node.tick_at.is_none_or(|set| at < set)
         {
             node.tick_at = Some(at);
-            let boot = node.boot;
-            self.schedule(at, Event::Tick { node: id, boot, at });
+            let incarnation = node.incarnation;
+            self.schedule(
+                at,
+                Event::Tick {
+                    node: id,
+                    incarnation,
+                    at,
+                },
+            );
         }
         Ok(())
     }
@@ -489,27 +510,27 @@ impl World {
     fn write(&mut self, id: u32) {
         let number = self.writes;
         let slow = self.random.i64(0..=1);
-        let is_sure = self.random.bool();
+        let is_reserved = self.random.bool();
         let node = self.node(id);
         if node.writing.is_none() && node.log.durable() < node.log.end() {
             node.writing = Some((node.log.end(), number));
-            if is_sure {
+            if is_reserved {
                 node.log.start_reserved_write();
             }
-            let (boot, wait) = (node.boot, node.disk_ms + slow);
+            let (incarnation, wait) = (node.incarnation, node.disk_ms + slow);
             self.writes += 1;
             self.schedule_after(
                 wait,
                 Event::Written {
                     node: id,
-                    boot,
+                    incarnation,
                     number,
                 },
             );
         }
     }
 
-    fn written(&mut self, id: u32, number: u64) -> CheckResult {
+    fn on_written(&mut self, id: u32, number: u64) -> CheckResult {
         let now = self.now;
         let node = &mut self.nodes[id as usize];
         let Some((end, _)) = node
@@ -525,8 +546,8 @@ impl World {
             let end = node.log.end();
             node.waiting.retain(|batch| batch.base < end);
         } else {
-            node.log.written(end);
-            self.checker.became_durable(id, before, &node.log)?;
+            node.log.complete_write(end);
+            self.checker.check_durable(id, before, &node.log)?;
         }
         self.write(id);
         let ends = self.node(id).log.ends();
@@ -587,7 +608,7 @@ impl World {
                     seen_version: node.seen_version,
                 },
                 None => Payload::Register {
-                    boot: node.boot,
+                    incarnation: node.incarnation,
                     clean: node.clean,
                 },
             };
@@ -655,11 +676,12 @@ impl World {
             return Ok(());
         }
         match payload {
-            Payload::Registered { boot, broker_epoch }
-                if boot == node.boot && node.broker_epoch.is_none() =>
-            {
+            Payload::Registered {
+                incarnation,
+                broker_epoch,
+            } if incarnation == node.incarnation && node.broker_epoch.is_none() => {
                 // Part of a torn write may be there.
-                self.checker.became_durable(to, 0, &node.log)?;
+                self.checker.check_durable(to, 0, &node.log)?;
                 node.start_replica(broker_epoch, 0, self.settings.clone());
             }
             Payload::Image(image) => {
@@ -674,7 +696,11 @@ impl World {
                     self.input(to, Input::Assigned(image.assignment))?;
                 }
             }
-            Payload::Altered { boot, id, response } if boot == node.boot => {
+            Payload::Altered {
+                incarnation,
+                id,
+                response,
+            } if incarnation == node.incarnation => {
                 return self.input(
                     to,
                     Input::Leader(LeaderInput::ProposalResponse { id, response }),
@@ -707,13 +733,16 @@ impl World {
 
     fn notify_controller(&mut self, from: u32, payload: Payload) {
         match payload {
-            Payload::Register { boot, clean } => {
-                let registered = self.controller.register(from, boot, clean, self.now);
+            Payload::Register { incarnation, clean } => {
+                let registered = self.controller.register(from, incarnation, clean, self.now);
                 if let Some(broker_epoch) = registered {
                     self.send(
                         CONTROLLER,
                         from,
-                        &Payload::Registered { boot, broker_epoch },
+                        &Payload::Registered {
+                            incarnation,
+                            broker_epoch,
+                        },
                     );
                 }
             }
@@ -729,21 +758,29 @@ impl World {
                 }
             }
             Payload::Alter {
-                boot,
+                incarnation,
                 broker_epoch,
                 proposal,
             } => {
                 let response = self.controller.alter(from, broker_epoch, &proposal);
                 self.record_trace(|| format!("controller: {proposal:?} of {from}: {response:?}"));
                 let id = proposal.id;
-                self.send(CONTROLLER, from, &Payload::Altered { boot, id, response });
+                self.send(
+                    CONTROLLER,
+                    from,
+                    &Payload::Altered {
+                        incarnation,
+                        id,
+                        response,
+                    },
+                );
             }
             _ => {}
         }
     }
 
     /// Broadcasts the controller's changes.
-    fn announce(&mut self) {
+    fn broadcast_image(&mut self) {
         if self.controller.version > self.announced {
             self.announced = self.controller.version;
             let image = self.controller.image();
@@ -832,7 +869,7 @@ impl World {
         let from = self.position.max(node.log.start());
         if from < end {
             let records = node.log.read(from, 20, end);
-            self.checker.consumed(id, from, &records)?;
+            self.checker.check_consumed(id, from, &records)?;
             self.position = from + records.len() as u64;
         }
         Ok(())
@@ -867,14 +904,14 @@ impl World {
             }
             Fault::SlowDisk => self.node(id).disk_ms = self.random_disk_ms(),
             Fault::FullDisk => self.node(id).disk_full_until = until,
-            Fault::Storm => {
+            Fault::UnreliableNetwork => {
                 self.network.conditions = NetworkConditions {
                     max_delay_ms: self.random.i64(5..120),
                     loss: self.random.u32(0..60),
                     duplicate: self.random.u32(0..200),
                     reorder: self.random.u32(0..100),
                 };
-                self.schedule(until, Event::EndFaults);
+                self.schedule(until, Event::RestoreNetwork);
             }
             Fault::MovedLeader => {
                 self.controller.move_leader();
@@ -899,7 +936,7 @@ impl World {
         if !self.node(id).is_up {
             return;
         }
-        self.checker.cut(id, 0);
+        self.checker.record_truncation(id, 0);
         self.node(id).stop(clean, torn);
         for other in 0..self.brokers() {
             if other != id {
@@ -924,7 +961,7 @@ impl World {
             .into_iter()
             .flatten()
         {
-            self.network.cut.insert((from, to));
+            self.network.cut_links.insert((from, to));
             self.schedule(until, Event::HealLink { from, to });
         }
     }
@@ -948,7 +985,7 @@ impl World {
     fn heal(&mut self) {
         self.record_trace(|| "all faults end".to_owned());
         self.network.conditions = QUIET;
-        self.network.cut.clear();
+        self.network.cut_links.clear();
         for node in &mut self.nodes {
             node.is_up = true;
             node.paused_until = self.now;
@@ -1019,7 +1056,7 @@ impl World {
     }
 
     /// Returns the time until which the event's broker is paused.
-    fn pause_of(&self, event: &Event) -> Option<i64> {
+    fn paused_until(&self, event: &Event) -> Option<i64> {
         let paused = |id: u32| {
             let until = self.nodes.get(id as usize)?.paused_until;
             (until > self.now).then_some(until)
@@ -1027,7 +1064,7 @@ impl World {
         match event {
             Event::Deliver { to, .. } => paused(*to),
             Event::Written { node, .. }
-            | Event::Cut { node, .. }
+            | Event::Truncated { node, .. }
             | Event::Read { node, .. }
             | Event::Tick { node, .. }
             | Event::AlterTimeout { node, .. }
@@ -1037,9 +1074,9 @@ impl World {
         }
     }
 
-    fn is_current_boot(&self, id: u32, boot: u64) -> bool {
+    fn is_current_incarnation(&self, id: u32, incarnation: u64) -> bool {
         let node = &self.nodes[id as usize];
-        node.is_up && node.boot == boot
+        node.is_up && node.incarnation == incarnation
     }
 
     fn node(&mut self, id: u32) -> &mut Node {

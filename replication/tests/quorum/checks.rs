@@ -29,7 +29,7 @@ impl Checks {
     }
 
     /// Checks the `outcome` of an entry that a node has applied.
-    pub(crate) fn applied(
+    pub(crate) fn check_applied(
         &mut self,
         node: BrokerId,
         entry: &Entry,
@@ -62,7 +62,11 @@ impl Checks {
             .map_or(Index::ZERO, |(index, _)| *index)
     }
 
-    pub(crate) fn acknowledged(&mut self, id: ProposalId, entry: &Entry) -> Result<(), String> {
+    pub(crate) fn check_acknowledged(
+        &mut self,
+        id: ProposalId,
+        entry: &Entry,
+    ) -> Result<(), String> {
         let proposed = self.proposed.get(&id);
         if let millrace_replication::quorum::Payload::Command(command) = &entry.payload
             && proposed.is_none_or(|proposed| proposed[..] != command[..])
@@ -73,14 +77,14 @@ impl Checks {
         Ok(())
     }
 
-    pub(crate) fn rejected(&mut self, id: ProposalId, reason: &ProposalError) {
+    pub(crate) fn record_rejection(&mut self, id: ProposalId, reason: &ProposalError) {
         if !matches!(reason, ProposalError::Unknown) {
             self.rejected_permanently.insert(id);
         }
     }
 
     /// Checks that acknowledged commands were applied and rejected ones were not.
-    pub(crate) fn at_the_end(&self) -> Result<(), String> {
+    pub(crate) fn check_proposals(&self) -> Result<(), String> {
         for (id, index) in &self.acknowledged {
             if !self.history.contains_key(index) {
                 return Err(format!("{id:?} was acknowledged and is gone"));
@@ -97,7 +101,7 @@ impl Checks {
     }
 
     /// Checks the state transition that a command caused.
-    pub(crate) fn step(
+    pub(crate) fn check_transition(
         &mut self,
         before: &Cluster,
         after: &Cluster,
@@ -107,21 +111,21 @@ impl Checks {
         for topic in after.topics() {
             let min = after.min_in_sync(topic);
             let unclean = after.allows_unclean_leader(topic) || is_unclean(command);
-            for (log, now) in topic.logs() {
+            for (log, current) in topic.logs() {
                 if let Some(previous) = before.partition(log) {
-                    check_change(log, previous, now)?;
-                    if !unclean && now.leader != previous.leader {
-                        check_clean_election(log, previous, now, command)?;
+                    check_change(log, previous, current)?;
+                    if !unclean && current.leader != previous.leader {
+                        check_clean_election(log, previous, current, command)?;
                     }
                 }
-                if now.eligible.len() > now.replicas.len()
-                    || (min == 1 && !now.eligible.is_empty() && !now.in_sync.is_empty())
+                if current.eligible.len() > current.replicas.len()
+                    || (min == 1 && !current.eligible.is_empty() && !current.in_sync.is_empty())
                 {
                     return Err(format!(
-                        "{log} has eligible replicas beside a full set: {now:?}"
+                        "{log} has eligible replicas beside a full set: {current:?}"
                     ));
                 }
-                check_unfenced(log, after, now)?;
+                check_unfenced(log, after, current)?;
             }
         }
         if let (Command::AlterPartitions { partitions, .. }, Some(applied)) = (command, applied)
@@ -153,16 +157,16 @@ fn is_unclean(command: &Command) -> bool {
     matches!(command, Command::ElectLeaders { kind, .. } if *kind == unclean)
 }
 
-fn check_change(log: LogId, previous: &Partition, now: &Partition) -> Result<(), String> {
-    now.check().map_err(|fault| format!("{log}: {fault}"))?;
+fn check_change(log: LogId, previous: &Partition, current: &Partition) -> Result<(), String> {
+    current.check().map_err(|fault| format!("{log}: {fault}"))?;
     let next = PartitionEpoch(previous.partition_epoch.0 + 1);
-    let is_same = previous == now;
-    if !is_same && now.partition_epoch != next {
-        return Err(format!("{log} changed from {previous:?} to {now:?}"));
+    let is_same = previous == current;
+    if !is_same && current.partition_epoch != next {
+        return Err(format!("{log} changed from {previous:?} to {current:?}"));
     }
-    if now.leader != previous.leader && now.leader_epoch <= previous.leader_epoch {
+    if current.leader != previous.leader && current.leader_epoch <= previous.leader_epoch {
         return Err(format!(
-            "{log} has another leader in the same epoch: {now:?}"
+            "{log} has another leader in the same epoch: {current:?}"
         ));
     }
     Ok(())
@@ -172,10 +176,10 @@ fn check_change(log: LogId, previous: &Partition, now: &Partition) -> Result<(),
 fn check_clean_election(
     log: LogId,
     previous: &Partition,
-    now: &Partition,
+    current: &Partition,
     command: &Command,
 ) -> Result<(), String> {
-    let Some(leader) = now.leader else {
+    let Some(leader) = current.leader else {
         return Ok(());
     };
     // The change that completes a reassignment may elect a replica that has just joined.
@@ -188,7 +192,7 @@ fn check_clean_election(
         || previous.eligible.contains(&leader)
         || (previous.last_leader == Some(leader)
             && previous.in_sync.is_empty()
-            && now.eligible.is_empty());
+            && current.eligible.is_empty());
     match is_clean {
         true => Ok(()),
         false => Err(format!("{log} elected {leader} from {previous:?}")),
@@ -196,13 +200,13 @@ fn check_clean_election(
 }
 
 /// Checks that no fenced broker is leader or in the ISR.
-fn check_unfenced(log: LogId, cluster: &Cluster, now: &Partition) -> Result<(), String> {
+fn check_unfenced(log: LogId, cluster: &Cluster, current: &Partition) -> Result<(), String> {
     let is_fenced = |broker: &&BrokerId| {
         cluster
             .broker(**broker)
             .is_none_or(|broker| broker.state == BrokerState::Fenced)
     };
-    match now.in_sync.iter().find(is_fenced) {
+    match current.in_sync.iter().find(is_fenced) {
         Some(broker) => Err(format!("{log} has fenced broker {broker} in sync")),
         None => Ok(()),
     }

@@ -116,8 +116,8 @@ fn alter(image: &Cluster, log: LogId, random: &mut fastrand::Rng) -> Command {
     };
     let mut in_sync = vec![member(broker)];
     for replica in &partition.replicas {
-        let may_be = image.is_active(*replica) || random.u32(..8) == 0;
-        if *replica != broker && may_be && random.u32(..4) > 0 {
+        let is_candidate = image.is_active(*replica) || random.u32(..8) == 0;
+        if *replica != broker && is_candidate && random.u32(..4) > 0 {
             in_sync.push(member(*replica));
         }
     }

@@ -154,13 +154,13 @@ fn one_node_is_a_quorum() {
 }
 
 /// Runs seeds until a violation is found.
-fn is_caught(plan: impl Fn() -> Plan, seeds: u64) -> Option<String> {
+fn first_violation(plan: impl Fn() -> Plan, seeds: u64) -> Option<String> {
     (0..seeds).find_map(|seed| World::run(seed, plan()).err())
 }
 
 #[test]
 fn a_response_before_durability_is_caught() {
-    let caught = is_caught(
+    let caught = first_violation(
         || Plan::nodes(3).with_driver_fault(DriverFault::PersistsLater),
         1_000,
     );
@@ -169,7 +169,7 @@ fn a_response_before_durability_is_caught() {
 
 #[test]
 fn a_vote_forgotten_in_a_crash_is_caught() {
-    let caught = is_caught(
+    let caught = first_violation(
         || Plan::nodes(3).with_driver_fault(DriverFault::ForgetsVote),
         1_000,
     );
@@ -182,9 +182,9 @@ mod planted {
 
     use super::*;
 
-    fn planted_is_caught(fault: Planted, plan: Plan, seeds: u64) {
+    fn assert_caught(fault: Planted, plan: Plan, seeds: u64) {
         plant(Some(fault));
-        let caught = is_caught(|| plan, seeds);
+        let caught = first_violation(|| plan, seeds);
         plant(None);
         println!(
             "{}",
@@ -194,29 +194,29 @@ mod planted {
 
     #[test]
     fn a_vote_for_a_shorter_log_is_caught() {
-        planted_is_caught(Planted::VoteForShorterLog, Plan::nodes(5), 1_000);
+        assert_caught(Planted::VoteForShorterLog, Plan::nodes(5), 1_000);
     }
 
     #[test]
     fn an_isr_change_without_a_version_check_is_caught() {
-        planted_is_caught(Planted::BlindAlterPartition, Plan::nodes(5), 300);
+        assert_caught(Planted::BlindAlterPartition, Plan::nodes(5), 300);
     }
 
     #[test]
     fn a_fenced_replica_in_sync_is_caught() {
-        planted_is_caught(Planted::FencedInSync, Plan::nodes(5), 300);
+        assert_caught(Planted::FencedInSync, Plan::nodes(5), 300);
     }
 
     #[test]
     fn a_departed_broker_that_votes_is_caught() {
         let plan = Plan::nodes(3).with_automatic_voters(2);
-        planted_is_caught(Planted::LeaverVotes, plan, 300);
+        assert_caught(Planted::LeaverVotes, plan, 300);
     }
 
     #[test]
     fn overlapping_membership_changes_are_caught() {
         let plan = Plan::nodes(3).with_membership_changes(2);
-        planted_is_caught(Planted::HastyMembership, plan, 5_000);
+        assert_caught(Planted::HastyMembership, plan, 5_000);
     }
 }
 

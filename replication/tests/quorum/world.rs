@@ -74,7 +74,7 @@ pub(crate) struct Report {
     pub(crate) accepted_in_sync_changes: u64,
     pub(crate) snapshots_installed: u64,
     pub(crate) crashes: u64,
-    pub(crate) end: Vec<u8>,
+    pub(crate) final_snapshot: Vec<u8>,
     pub(crate) term: Term,
 }
 
@@ -107,7 +107,7 @@ pub(crate) struct World {
     events: BinaryHeap<Reverse<(i64, u64, Event)>>,
     /// Inputs to deliver after the current effects are applied.
     inbox: VecDeque<(BrokerId, Input)>,
-    count: u64,
+    sequence: u64,
     cut_links: BTreeSet<(BrokerId, BrokerId)>,
     crash_soon: Option<BrokerId>,
     checks: Checks,
@@ -131,15 +131,15 @@ impl World {
             world.settle_voters()?;
         }
         world.settle()?;
-        world.checks.at_the_end()?;
-        let ends = world.check_converged()?;
+        world.checks.check_proposals()?;
+        let converged = world.check_converged()?;
         Ok(Report {
             commands: world.checks.acknowledgements(),
             accepted_in_sync_changes: world.checks.accepted,
             snapshots_installed: world.snapshots,
             crashes: world.crashes,
-            end: ends.0,
-            term: ends.1,
+            final_snapshot: converged.0,
+            term: converged.1,
         })
     }
 
@@ -161,7 +161,7 @@ impl World {
             nodes: BTreeMap::new(),
             events: BinaryHeap::new(),
             inbox: VecDeque::new(),
-            count: 0,
+            sequence: 0,
             cut_links: BTreeSet::new(),
             crash_soon: None,
             checks: Checks::default(),
@@ -189,15 +189,15 @@ impl World {
                 .start(id, recovered)
                 .expect("a node starts on an empty disk");
         }
-        world.after(1, Event::Propose);
-        world.after(300, Event::Fault);
+        world.schedule_after(1, Event::Propose);
+        world.schedule_after(300, Event::Fault);
         world
     }
 
-    fn after(&mut self, ms: i64, event: Event) {
-        self.count += 1;
+    fn schedule_after(&mut self, ms: i64, event: Event) {
+        self.sequence += 1;
         self.events
-            .push(Reverse((self.now + ms, self.count, event)));
+            .push(Reverse((self.now + ms, self.sequence, event)));
     }
 
     fn run_until(&mut self, end: i64) -> Result<(), String> {
@@ -244,7 +244,7 @@ impl World {
             Event::Fault => {
                 if self.is_faulty {
                     let next = self.random.i64(20..400);
-                    self.after(next, Event::Fault);
+                    self.schedule_after(next, Event::Fault);
                     self.fault()?;
                 }
                 Ok(())
@@ -252,7 +252,7 @@ impl World {
             Event::Propose => {
                 let next = self.random.i64(1..25);
                 if self.is_faulty {
-                    self.after(next, Event::Propose);
+                    self.schedule_after(next, Event::Propose);
                 }
                 self.propose()
             }
@@ -297,7 +297,7 @@ impl World {
         {
             node.tick_at = Some(at);
             let incarnation = node.incarnation;
-            self.after(at - now, Event::Tick(id, incarnation));
+            self.schedule_after(at - now, Event::Tick(id, incarnation));
         }
     }
 
@@ -315,7 +315,7 @@ impl World {
                 // Writes complete in order, regardless of their delays.
                 node.written_at = node.written_at.max(now + delay);
                 let (at, incarnation) = (node.written_at, node.incarnation);
-                self.after(at - now, Event::Written(id, incarnation));
+                self.schedule_after(at - now, Event::Written(id, incarnation));
                 if self.plan.driver_fault == Some(DriverFault::PersistsLater) {
                     self.inbox.push_back((id, Input::Persisted(number)));
                 }
@@ -332,9 +332,9 @@ impl World {
             }
             Effect::Committed { entry, proposal } => {
                 let outcome = self.apply(id, &entry.index, &entry.payload)?;
-                self.checks.applied(id, &entry, &outcome)?;
+                self.checks.check_applied(id, &entry, &outcome)?;
                 match proposal {
-                    Some(proposal) => self.checks.acknowledged(proposal, &entry),
+                    Some(proposal) => self.checks.check_acknowledged(proposal, &entry),
                     None => Ok(()),
                 }
             }
@@ -352,11 +352,11 @@ impl World {
             }
             Effect::BecameLeader { term } => self.checks.record_leader(id, term),
             Effect::BecameFollower { .. } => Ok(()),
-            Effect::Rejected { id, why: reason } => {
-                self.checks.rejected(id, &reason);
+            Effect::Rejected { id, reason } => {
+                self.checks.record_rejection(id, &reason);
                 Ok(())
             }
-            Effect::Violated { from, violation } => Err(format!(
+            Effect::ProtocolViolation { from, violation } => Err(format!(
                 "{from} violated the protocol towards {id}: {violation}"
             )),
         }
@@ -378,7 +378,8 @@ impl World {
         let after = node.image.clone();
         if *index > self.checks.last() {
             let applied = applied.as_ref().ok();
-            self.checks.step(&before, &after, &command, applied)?;
+            self.checks
+                .check_transition(&before, &after, &command, applied)?;
         }
         Ok(format!("{applied:?}"))
     }
@@ -399,7 +400,7 @@ impl World {
                 true => self.random.i64(50..1_500),
                 false => self.random.i64(1..8),
             };
-            self.after(delay, Event::Deliver(bytes.to_vec(), to));
+            self.schedule_after(delay, Event::Deliver(bytes.to_vec(), to));
         }
     }
 
@@ -437,7 +438,7 @@ impl World {
         let node = self.node(id);
         node.quorum = None;
         node.incarnation += 1;
-        self.after(down_for, Event::Restart(id));
+        self.schedule_after(down_for, Event::Restart(id));
     }
 
     fn pick(&mut self) -> BrokerId {
@@ -502,7 +503,7 @@ impl World {
             4 => MembershipChange::Demote(target),
             _ => MembershipChange::Remove(target),
         };
-        let id = self.number();
+        let id = self.next_proposal_id();
         self.input(leader, Input::ChangeMembership { id, change })
     }
 
@@ -521,7 +522,7 @@ impl World {
                 self.input(leader, Input::TransferLeadership { to })
             }
             Some(VoterStep::Change(change)) => {
-                let id = self.number();
+                let id = self.next_proposal_id();
                 self.input(leader, Input::ChangeMembership { id, change })
             }
         }
@@ -555,7 +556,7 @@ impl World {
         }
     }
 
-    fn number(&mut self) -> ProposalId {
+    fn next_proposal_id(&mut self) -> ProposalId {
         self.next_proposal += 1;
         ProposalId(self.next_proposal)
     }
@@ -580,7 +581,7 @@ impl World {
             false => load::command(&image, &mut self.random),
         };
         let bytes = command.to_bytes();
-        let id = self.number();
+        let id = self.next_proposal_id();
         self.checks.proposed.insert(id, bytes.clone());
         let command = Bytes::from(bytes);
         self.input(to, Input::Propose { id, command })
@@ -634,7 +635,7 @@ impl World {
             .as_ref()
             .expect("the node is the leader")
             .status();
-        let end = self.nodes[&leader].image.to_snapshot();
+        let snapshot = self.nodes[&leader].image.to_snapshot();
         for member in status.membership.members() {
             let node = &self.nodes[&member];
             let applied = node.quorum.as_ref().map(|quorum| quorum.status().applied);
@@ -642,10 +643,10 @@ impl World {
                 let last = self.checks.last();
                 return Err(format!("{member} has applied {applied:?} of {last}"));
             }
-            if node.image.to_snapshot() != end {
+            if node.image.to_snapshot() != snapshot {
                 return Err(format!("{member} has another state than {leader}"));
             }
         }
-        Ok((end, status.term))
+        Ok((snapshot, status.term))
     }
 }

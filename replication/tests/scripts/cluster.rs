@@ -7,7 +7,7 @@
 //! [by=BROKER] [leader-epoch=N] [epoch=N] [broker-epoch=BROKER:EPOCH] [recovering]`, `reassign
 //! NAME-PARTITION 4,5,6`, `cancel NAME-PARTITION`, `resign NAME-PARTITION by=BROKER
 //! [leader-epoch=N]`, `prefer NAME-PARTITION`, `unclean NAME-PARTITION`, `producer-ids BROKER`,
-//! `level N`, `show`, `brokers`, `unbalanced MOST`, `drains MOST`, `widenings MOST`
+//! `level N`, `show`, `brokers`, `unbalanced MAX`, `drains MAX`, `widenings MAX`
 //! (to three replicas), `empty BROKER`, `healthy|degraded|offline|removed|lost NAME-PARTITION BROKER`.
 //!
 //! Omitted arguments default to the current state. Every command and snapshot is round-tripped
@@ -57,7 +57,7 @@ impl Scripted for Machine {
                 return drains.iter().map(line).collect();
             }
             ["empty", broker] => {
-                let rejected = self.state.check_emptying(id(broker)).err();
+                let rejected = self.state.check_drain(id(broker)).err();
                 return rejected
                     .iter()
                     .map(|reason| format!("refused {reason}"))
@@ -244,8 +244,8 @@ impl Machine {
     }
 
     fn alter(&self, log: LogId, words: &[&str]) -> Command {
-        let now = self.state.partition(log).cloned().unwrap_or_default();
-        let broker = value(words, "by").map_or(now.leader.unwrap_or_default(), id);
+        let current = self.state.partition(log).cloned().unwrap_or_default();
+        let broker = value(words, "by").map_or(current.leader.unwrap_or_default(), id);
         let number = |name: &str| value(words, name).map(|text| text.parse::<u32>().unwrap());
         let broker_epoch = value(words, "broker-epoch").map(|text| {
             let (broker, epoch) = text.split_once(':').unwrap();
@@ -268,8 +268,8 @@ impl Machine {
             epoch: self.broker_epoch(broker),
             partitions: vec![AlterPartition {
                 log,
-                leader_epoch: number("leader-epoch").map_or(now.leader_epoch, LeaderEpoch),
-                partition_epoch: number("epoch").map_or(now.partition_epoch, PartitionEpoch),
+                leader_epoch: number("leader-epoch").map_or(current.leader_epoch, LeaderEpoch),
+                partition_epoch: number("epoch").map_or(current.partition_epoch, PartitionEpoch),
                 in_sync: in_sync.into_iter().map(member).collect(),
                 recovery,
             }],
@@ -278,14 +278,14 @@ impl Machine {
 
     fn resign(&self, log: LogId, words: &[&str]) -> Command {
         let broker = id(value(words, "by").unwrap());
-        let now = self.state.partition(log).cloned().unwrap_or_default();
+        let current = self.state.partition(log).cloned().unwrap_or_default();
         let epoch = value(words, "leader-epoch").map(|text| LeaderEpoch(text.parse().unwrap()));
         Command::ResignLeaders {
             broker,
             epoch: self.broker_epoch(broker),
             partitions: vec![Resignation {
                 log,
-                leader_epoch: epoch.unwrap_or(now.leader_epoch),
+                leader_epoch: epoch.unwrap_or(current.leader_epoch),
             }],
         }
     }

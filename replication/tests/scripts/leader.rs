@@ -4,7 +4,7 @@
 //! Commands: `lead replicas=1,2,3 isr=1,2 start=100 hw=90 min=2 [lag=MS]`, `alone END`, `local
 //! END`, `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [broker-epoch=N] [anew]`, `stand BROKER
 //! broker-epoch=N [fenced] [disk-fault]`, `tick TIME`, `committed ISR version=N`, `answer ID
-//! rejected|unknown|outdated at=TIME`, `answer ID ISR version=N`, `delete START`, `compacted END`,
+//! refused|unknown|outdated at=TIME`, `answer ID ISR version=N`, `delete START`, `compacted END`,
 //! `lost BROKER`, `min N`.
 //!
 //! `fetch` subscribes the first time, with `anew`, and after a broker epoch change. Otherwise it
@@ -268,7 +268,7 @@ impl Machine {
 fn show(effect: &Effect) -> String {
     match effect {
         Effect::HighWatermark(offset) => format!("high watermark {offset}"),
-        Effect::FailWaiting => "fail who waits".to_owned(),
+        Effect::FailWaiting => "fail waiting requests".to_owned(),
         Effect::Propose(proposal) => format!(
             "propose #{} {} on version {}",
             proposal.id.0,
@@ -284,7 +284,7 @@ fn show(effect: &Effect) -> String {
             ..
         } => format!(
             "to {to}: frames from {from}, {}, {class:?}",
-            mark(*watermark)
+            show_watermark(*watermark)
         ),
         other => format!("{other:?}"),
     }
@@ -296,16 +296,16 @@ pub(crate) fn show_message(message: &LeaderMessage) -> String {
             "frames {}..{}, {}",
             header.base,
             header.end,
-            mark(header.watermark)
+            show_watermark(header.watermark)
         ),
-        LeaderMessage::Watermark(watermark) => mark(*watermark),
+        LeaderMessage::Watermark(watermark) => show_watermark(*watermark),
         LeaderMessage::Diverging { epoch, end } => format!("epoch {epoch} ends at {end}"),
         LeaderMessage::OutOfRange { log_start } => format!("out of range, start at {log_start}"),
         LeaderMessage::Rejected(code) => format!("refused, {code}"),
     }
 }
 
-fn mark(mark: Watermark) -> String {
+fn show_watermark(mark: Watermark) -> String {
     format!(
         "hw {} start {} end {}",
         mark.high_watermark, mark.log_start, mark.end

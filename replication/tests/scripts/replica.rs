@@ -3,7 +3,7 @@
 //! Commands: `open start=0 end=50 epochs=1@0,2@30`, `assign leader=1 epoch=3 version=4 replicas=1,2
 //! isr=1,2 [at=TIME]` (`leader=none` for no leader), `log durable=N accepted=N [start=N]`, `frames
 //! BASE..END epochs=3@50 hw=N end=N [start=N] [session=N]`, `mark hw=N end=N [start=N]`, `diverging
-//! EPOCH END`, `out_of_range START`, `rejected`, `lost`, `cut END [start=N]`, `append_failed`,
+//! EPOCH END`, `out_of_range START`, `refused`, `lost`, `cut END [start=N]`, `append_failed`,
 //! `log_failed`, `tick TIME`, `subscribe BROKER END epoch=N`. Messages belong to the latest session
 //! by default. `resubscribe` moves the replica to another stream.
 
@@ -43,7 +43,7 @@ impl Scripted for Machine {
                 .expect("the script starts with `open`");
             replica.handle(self.now, input, &mut effects);
             for effect in effects {
-                if let Effect::Pull {
+                if let Effect::SendToLeader {
                     message: FollowerMessage::Subscribe { session, .. },
                     ..
                 } = effect
@@ -116,7 +116,7 @@ impl Machine {
         if let Some(at) = value(words, "at") {
             self.now = Timestamp(at.parse().unwrap());
         }
-        let mark = || Watermark {
+        let watermark = || Watermark {
             high_watermark: Offset(argument("hw").unwrap()),
             log_start: Offset(argument("start").unwrap_or(0)),
             end: Offset(argument("end").unwrap()),
@@ -128,10 +128,10 @@ impl Machine {
                     base: Offset(number(base)),
                     end: Offset(number(end)),
                     epochs: epochs(value(words, "epochs").unwrap()),
-                    watermark: mark(),
+                    watermark: watermark(),
                 })
             }
-            ["mark", ..] => LeaderMessage::Watermark(mark()),
+            ["mark", ..] => LeaderMessage::Watermark(watermark()),
             ["diverging", epoch, end] => LeaderMessage::Diverging {
                 epoch: LeaderEpoch(epoch.parse().unwrap()),
                 end: Offset(number(end)),
@@ -170,7 +170,7 @@ impl Machine {
                 streamable: Offset(argument("durable").unwrap()),
                 accepted: Offset(argument("accepted").unwrap()),
             }),
-            ["cut", end, ..] => Input::Cut(LogEnds {
+            ["cut", end, ..] => Input::Truncated(LogEnds {
                 stored: start,
                 start,
                 durable: Offset(number(end)),
@@ -223,7 +223,7 @@ fn epochs(text: &str) -> Vec<EpochStart> {
 
 fn show(effect: &Effect) -> String {
     match effect {
-        Effect::Pull { to, message } => match message {
+        Effect::SendToLeader { to, message } => match message {
             FollowerMessage::Subscribe {
                 session,
                 epoch,

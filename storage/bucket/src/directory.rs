@@ -52,7 +52,7 @@ impl Directory {
         let key = key.to_owned();
         let stored = self.run(move |root| {
             let change = Change::new(root, &key)?;
-            let version = stage(&change.staged(), &parts)?;
+            let version = stage(&change.staged_path(), &parts)?;
             Ok(publish(root, change, &key, &condition)?.then_some(version))
         });
         stored.await?.ok_or(BucketError::ConditionFailed)
@@ -181,7 +181,7 @@ fn publish(
 
 /// Lists up to `limit` entries. As in a bucket, a directory exists only if it has an object.
 fn list(path: &Path, limit: usize) -> io::Result<Listing> {
-    let mut listed = Listing::default();
+    let mut listing = Listing::default();
     for entry in existing(fs::read_dir(path))?.into_iter().flatten() {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -189,15 +189,15 @@ fn list(path: &Path, limit: usize) -> io::Result<Listing> {
             continue;
         }
         if !entry.file_type()?.is_dir() {
-            listed.objects.push(name);
+            listing.objects.push(name);
         } else if list(&entry.path(), 1)? != Listing::default() {
-            listed.directories.push(name);
+            listing.directories.push(name);
         }
-        if listed.objects.len() + listed.directories.len() == limit {
+        if listing.objects.len() + listing.directories.len() == limit {
             break;
         }
     }
-    Ok(listed)
+    Ok(listing)
 }
 
 fn read(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
@@ -211,8 +211,13 @@ fn read(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
 }
 
 fn version(file: &File) -> io::Result<Version> {
-    let (it, hash) = (file.metadata()?, fnv(&read(file, 0..HASHED_LEN)?));
-    let e_tag = format!("{}-{}.{}-{hash:x}", it.len(), it.mtime(), it.mtime_nsec());
+    let (metadata, hash) = (file.metadata()?, fnv(&read(file, 0..HASHED_LEN)?));
+    let e_tag = format!(
+        "{}-{}.{}-{hash:x}",
+        metadata.len(),
+        metadata.mtime(),
+        metadata.mtime_nsec()
+    );
     Ok(Version {
         e_tag: Some(e_tag),
         generation: None,

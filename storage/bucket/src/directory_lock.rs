@@ -46,7 +46,7 @@ impl<'a> Change<'a> {
     }
 
     /// Returns the path for the new object.
-    pub(crate) fn staged(&self) -> PathBuf {
+    pub(crate) fn staged_path(&self) -> PathBuf {
         self.inner().join("object")
     }
 
@@ -83,7 +83,7 @@ impl<'a> Change<'a> {
     /// Replaces the object with the staged file. Requires the lock.
     pub(crate) fn publish(&self) -> io::Result<()> {
         // A concurrent deletion may remove an empty parent, in which case the request is retried.
-        let renamed = fs::rename(self.staged(), create_parents(self.root, self.key)?);
+        let renamed = fs::rename(self.staged_path(), create_parents(self.root, self.key)?);
         renamed.map_err(|error| self.explain(error))
     }
 
@@ -93,7 +93,7 @@ impl<'a> Change<'a> {
         match existing(fs::symlink_metadata(&path))? {
             None => Ok(()),
             Some(it) if it.is_dir() => Err(ErrorKind::IsADirectory.into()),
-            Some(_) => fs::rename(path, self.staged()).map_err(|error| self.explain(error)),
+            Some(_) => fs::rename(path, self.staged_path()).map_err(|error| self.explain(error)),
         }
     }
 
@@ -168,7 +168,7 @@ mod tests {
 
     fn locked<'a>(root: &'a Path, text: &str) -> io::Result<Change<'a>> {
         let mut change = Change::new(root, "a/head")?;
-        fs::write(change.staged(), text)?;
+        fs::write(change.staged_path(), text)?;
         change.lock().map(|()| change)
     }
 

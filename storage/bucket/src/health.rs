@@ -56,11 +56,11 @@ impl Health {
         Ok(())
     }
 
-    pub(crate) fn succeeded(&mut self, kind: Kind) {
+    pub(crate) fn record_success(&mut self, kind: Kind) {
         self.outages[kind as usize] = None;
     }
 
-    pub(crate) fn failed(&mut self, kind: Kind, now: Instant, error: &BucketError) {
+    pub(crate) fn record_failure(&mut self, kind: Kind, now: Instant, error: &BucketError) {
         self.counters.errors += 1;
         self.counters.throttled += u64::from(*error == BucketError::Throttled);
         self.counters.last_error = Some(error.to_string());
@@ -101,14 +101,14 @@ mod tests {
         let (mut health, start) = (Health::default(), Instant::now());
         for now in (0..60_000).map(|ms| start + Duration::from_millis(ms)) {
             if health.begin(Kind::Put, now).is_ok() {
-                health.failed(Kind::Put, now, &BucketError::Throttled);
+                health.record_failure(Kind::Put, now, &BucketError::Throttled);
             }
             assert_eq!(health.begin(Kind::Get, now), Ok(()));
-            health.succeeded(Kind::Get);
+            health.record_success(Kind::Get);
         }
         assert!((30..70).contains(&health.counters.puts));
         assert_eq!(health.failing_since(), Some(start));
-        health.succeeded(Kind::Put);
+        health.record_success(Kind::Put);
         assert_eq!(health.begin(Kind::Put, start), Ok(()));
         assert_eq!(health.failing_since(), None);
     }

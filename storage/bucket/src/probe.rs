@@ -22,7 +22,7 @@ const REJECTED_BACKOFF: Duration = Duration::from_secs(300);
 
 /// The result of the probe. `Passed` is final.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ProbeResult {
     Pending,
     /// No probe has completed since this time.
     Failing(Instant, BucketError),
@@ -31,10 +31,10 @@ pub(crate) enum Verdict {
 }
 
 /// Runs for as long as the store's threads.
-pub(crate) async fn monitor(requests: Arc<Requests>, verdict: watch::Sender<Verdict>) {
+pub(crate) async fn monitor(requests: Arc<Requests>, probe_result: watch::Sender<ProbeResult>) {
     let key = format!("{DIRECTORY}/{:016x}", random());
     loop {
-        until_healthy(&requests, &key, &verdict).await;
+        until_healthy(&requests, &key, &probe_result).await;
         loop {
             futures_lite::future::or(requests.failed.notified(), remove_abandoned(&requests)).await;
             sleep(MIN_BACKOFF).await;
@@ -57,21 +57,27 @@ async fn remove_abandoned(requests: &Requests) {
     }
 }
 
-async fn until_healthy(requests: &Arc<Requests>, key: &str, verdict: &watch::Sender<Verdict>) {
+async fn until_healthy(
+    requests: &Arc<Requests>,
+    key: &str,
+    probe_result: &watch::Sender<ProbeResult>,
+) {
     let (options, since) = (&requests.options, Instant::now());
-    let (mut pause, mut logged) = (MIN_BACKOFF, None);
-    while let Err(error) = check(requests, key, verdict).await {
+    let (mut backoff, mut logged) = (MIN_BACKOFF, None);
+    while let Err(error) = check(requests, key, probe_result).await {
         if logged.as_ref() != Some(&error) {
             tracing::warn!(url = options.url, %error, "the object store cannot be used");
             logged = Some(error.clone());
         }
-        verdict.send_modify(|verdict| match verdict {
-            Verdict::Pending | Verdict::Failing(..) => *verdict = Verdict::Failing(since, error),
-            Verdict::Rejected(_) => pause = REJECTED_BACKOFF,
-            Verdict::Passed => {}
+        probe_result.send_modify(|probe_result| match probe_result {
+            ProbeResult::Pending | ProbeResult::Failing(..) => {
+                *probe_result = ProbeResult::Failing(since, error)
+            }
+            ProbeResult::Rejected(_) => backoff = REJECTED_BACKOFF,
+            ProbeResult::Passed => {}
         });
-        sleep(jittered(pause)).await;
-        pause = (pause * 2).min(MAX_BACKOFF);
+        sleep(jittered(backoff)).await;
+        backoff = (backoff * 2).min(MAX_BACKOFF);
         if matches!(options.credentials, Credentials::File(_)) || options.ca_file.is_some() {
             let requests = Arc::clone(requests);
             // The task fails only at shutdown.
@@ -87,19 +93,19 @@ async fn until_healthy(requests: &Arc<Requests>, key: &str, verdict: &watch::Sen
 async fn check(
     requests: &Requests,
     key: &str,
-    verdict: &watch::Sender<Verdict>,
+    probe_result: &watch::Sender<ProbeResult>,
 ) -> Result<(), BucketError> {
     if requests.options.name.is_some() {
-        verdict.send_replace(Verdict::Passed);
+        probe_result.send_replace(ProbeResult::Passed);
     } else {
-        let mut current = verdict.borrow().clone();
+        let mut current = probe_result.borrow().clone();
         match current {
-            Verdict::Passed => drop(requests.put(key, &[], &Condition::None).await?),
+            ProbeResult::Passed => drop(requests.put(key, &[], &Condition::None).await?),
             _ => current = try_conditions(requests, key).await?,
         }
         let deleted = requests.delete(&[key.to_owned()]).await;
-        verdict.send_replace(current.clone());
-        if let Verdict::Rejected(reason) = current {
+        probe_result.send_replace(current.clone());
+        if let ProbeResult::Rejected(reason) = current {
             return Err(BucketError::Unavailable(reason));
         }
         deleted?;
@@ -112,7 +118,7 @@ async fn check(
     }
 }
 
-async fn try_conditions(requests: &Requests, key: &str) -> Result<Verdict, BucketError> {
+async fn try_conditions(requests: &Requests, key: &str) -> Result<ProbeResult, BucketError> {
     // Different contents give different ETags.
     let put = |condition| async move {
         match requests
@@ -124,7 +130,7 @@ async fn try_conditions(requests: &Requests, key: &str) -> Result<Verdict, Bucke
         }
     };
     let rejection = |reason| {
-        Verdict::Rejected(format!(
+        ProbeResult::Rejected(format!(
             "the store ignores conditional writes, which tiered storage requires: {reason}"
         ))
     };
@@ -140,5 +146,5 @@ async fn try_conditions(requests: &Requests, key: &str) -> Result<Verdict, Bucke
     if put(Condition::Matches(first)).await?.is_some() {
         return Ok(rejection("it accepted an outdated version"));
     }
-    Ok(Verdict::Passed)
+    Ok(ProbeResult::Passed)
 }

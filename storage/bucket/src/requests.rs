@@ -202,14 +202,14 @@ impl Requests {
             | Err(
                 BucketError::NotFound | BucketError::ConditionFailed | BucketError::Archived(_),
             ) => {
-                lock(&self.health).succeeded(kind);
-                slot.succeeded();
+                lock(&self.health).record_success(kind);
+                slot.record_success();
             }
             Err(error) => {
-                lock(&self.health).failed(kind, Instant::now(), error);
+                lock(&self.health).record_failure(kind, Instant::now(), error);
                 self.failed.notify_one();
                 if *error == BucketError::Throttled {
-                    slot.throttled();
+                    slot.record_throttling();
                 }
             }
         }

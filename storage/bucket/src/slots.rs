@@ -68,7 +68,7 @@ impl Slots {
 
 impl Slot<'_> {
     /// Halves the limit, once for all requests that were made together.
-    pub(crate) fn throttled(self) {
+    pub(crate) fn record_throttling(self) {
         let mut state = lock(&self.slots.0);
         if self.ticket >= state.halved_at {
             state.limit = (state.limit / 2).max(MIN_SLOTS);
@@ -78,7 +78,7 @@ impl Slot<'_> {
     }
 
     /// Raises the limit by one for each round of successes.
-    pub(crate) fn succeeded(self) {
+    pub(crate) fn record_success(self) {
         let mut state = lock(&self.slots.0);
         state.successes += 1;
         if state.successes >= state.limit {
@@ -130,10 +130,10 @@ mod tests {
         let slots = Slots::new();
         fill(&slots, Priority::Read)
             .into_iter()
-            .for_each(Slot::throttled);
+            .for_each(Slot::record_throttling);
         let halved = fill(&slots, Priority::Read);
         assert_eq!(halved.len(), MAX_SLOTS / 2);
-        halved.into_iter().for_each(Slot::succeeded);
+        halved.into_iter().for_each(Slot::record_success);
         assert_eq!(fill(&slots, Priority::Read).len(), MAX_SLOTS / 2 + 1);
     }
 

@@ -14,12 +14,12 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::probe::{self, Verdict};
+use crate::probe::{self, ProbeResult};
 use crate::requests::Requests;
 use crate::{OpenError, StoreOptions, lock};
 
 /// The time that a write waits for the first probe.
-const FIRST_PROBE: Duration = Duration::from_secs(60);
+const FIRST_PROBE_WAIT: Duration = Duration::from_secs(60);
 
 /// The time that a write waits for a later probe, which also paces callers that retry.
 const NEXT_PROBE_WAIT: Duration = Duration::from_secs(1);
@@ -51,12 +51,12 @@ impl StoreThreads {
     pub fn open(&self, options: StoreOptions) -> Result<Store, OpenError> {
         let runtime = self.0.as_ref().expect("only `drop` takes the runtime");
         let requests = Arc::new(Requests::new(options)?);
-        let (sender, verdict) = watch::channel(Verdict::Pending);
+        let (sender, probe_result) = watch::channel(ProbeResult::Pending);
         runtime.spawn(probe::monitor(Arc::clone(&requests), sender));
         Ok(Store {
             runtime: runtime.handle().clone(),
             requests,
-            verdict,
+            probe_result,
         })
     }
 }
@@ -75,14 +75,14 @@ impl Drop for StoreThreads {
 pub struct Store {
     runtime: Handle,
     requests: Arc<Requests>,
-    verdict: watch::Receiver<Verdict>,
+    probe_result: watch::Receiver<ProbeResult>,
 }
 
 impl Store {
     /// Returns the counters and the health.
     #[must_use]
     pub fn status(&self) -> StoreStatus {
-        let verdict = self.verdict.borrow().clone();
+        let probe_result = self.probe_result.borrow().clone();
         let (options, health) = (&self.requests.options, lock(&self.requests.health));
         let mut status = StoreStatus {
             name: options.name.clone(),
@@ -90,13 +90,13 @@ impl Store {
             failing_for: health.failing_since().map(|it| it.elapsed()),
             ..health.counters.clone()
         };
-        match verdict {
-            Verdict::Failing(since, error) => {
+        match probe_result {
+            ProbeResult::Failing(since, error) => {
                 status.failing_for = Some(since.elapsed());
                 status.last_error = Some(error.to_string());
             }
-            Verdict::Rejected(reason) => status.rejection = Some(reason),
-            Verdict::Pending | Verdict::Passed => {}
+            ProbeResult::Rejected(reason) => status.rejection = Some(reason),
+            ProbeResult::Pending | ProbeResult::Passed => {}
         }
         status
     }
@@ -107,25 +107,25 @@ impl Store {
         }
         drop(
             timeout(
-                FIRST_PROBE,
-                self.verdict.wait_for(|it| *it != Verdict::Pending),
+                FIRST_PROBE_WAIT,
+                self.probe_result.wait_for(|it| *it != ProbeResult::Pending),
             )
             .await,
         );
         drop(
             timeout(
                 NEXT_PROBE_WAIT,
-                self.verdict.wait_for(|it| *it == Verdict::Passed),
+                self.probe_result.wait_for(|it| *it == ProbeResult::Passed),
             )
             .await,
         );
-        match self.verdict.borrow().clone() {
-            Verdict::Passed => Ok(self.requests),
-            Verdict::Pending => Err(BucketError::Unavailable(
+        match self.probe_result.borrow().clone() {
+            ProbeResult::Passed => Ok(self.requests),
+            ProbeResult::Pending => Err(BucketError::Unavailable(
                 "no response to the probe".to_owned(),
             )),
-            Verdict::Failing(_, error) => Err(error),
-            Verdict::Rejected(reason) => Err(BucketError::Unavailable(reason)),
+            ProbeResult::Failing(_, error) => Err(error),
+            ProbeResult::Rejected(reason) => Err(BucketError::Unavailable(reason)),
         }
     }
 

@@ -158,8 +158,8 @@ fn check_produced(bytes: &[u8], seed: u32) {
         let limits = settings.produce_limits();
         let mut buffer = bytes.to_vec();
         let is_plain = ProducedFrame::check(&mut buffer, seed, &limits, NOW).is_ok();
-        let served = Transactions::Served;
-        let Ok(produced) = ProducedFrame::check_with(&mut buffer, seed, &limits, NOW, served)
+        let transactions = Transactions::Accepted;
+        let Ok(produced) = ProducedFrame::check_with(&mut buffer, seed, &limits, NOW, transactions)
         else {
             assert!(
                 !is_plain,

@@ -79,14 +79,14 @@ impl Default for CompressionLevels {
 
 /// An invalid setting. The error code is [`crate::ErrorCode::InvalidConfig`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{name}={value}: {why}")]
+#[error("{name}={value}: {reason}")]
 pub struct SettingError {
     /// The setting's name, as given.
     pub name: String,
     /// The value, as given.
     pub value: String,
     /// An explanation that includes the valid values.
-    pub why: String,
+    pub reason: String,
 }
 
 /// The minimum segment size. A smaller segment would consist mostly of its footer.
@@ -144,8 +144,8 @@ impl TopicSettings {
             return Ok(());
         }
         let error = |reason| setting_error(name, value, reason);
-        let setting =
-            SettingDefinition::find(name).ok_or_else(|| error(names::unknown(name, value)))?;
+        let setting = SettingDefinition::find(name)
+            .ok_or_else(|| error(names::unknown_name_message(name, value)))?;
         let canonical = setting.values.canonical(value.trim());
         let canonical = canonical.ok_or_else(|| error(format!("must be {}", setting.values)))?;
         (setting.store)(self, &canonical);
@@ -206,6 +206,6 @@ fn setting_error(name: &str, value: &str, reason: impl Into<String>) -> SettingE
     SettingError {
         name: quoted(name),
         value: quoted(value),
-        why: reason.into(),
+        reason: reason.into(),
     }
 }

@@ -64,7 +64,7 @@ pub fn bytes(text: &str) -> Option<u64> {
 
 /// Parses a duration: `1500`, `100us`, `30s`, `7 days`. The default unit is milliseconds.
 #[must_use]
-pub fn period(text: &str) -> Option<Duration> {
+pub fn duration(text: &str) -> Option<Duration> {
     in_units(text, &MICROSECONDS, 1_000).map(Duration::from_micros)
 }
 
@@ -160,11 +160,11 @@ mod tests {
             "604800s",
             "10080 min",
         ] {
-            assert_eq!(period(text), Some(Duration::from_secs(604_800)), "{text}");
+            assert_eq!(duration(text), Some(Duration::from_secs(604_800)), "{text}");
         }
-        assert_eq!(period("100us"), Some(Duration::from_micros(100)));
-        assert_eq!(period("1.5s"), Some(Duration::from_millis(1500)));
-        assert_eq!(period("7 dayz"), None);
+        assert_eq!(duration("100us"), Some(Duration::from_micros(100)));
+        assert_eq!(duration("1.5s"), Some(Duration::from_millis(1500)));
+        assert_eq!(duration("7 dayz"), None);
     }
 
     #[test]

@@ -13,11 +13,11 @@ use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use millrace_model::{
     BatchSpec, Compression, Decompressor, Frame, LeaderEpoch, Offset, ProducedFrame, TopicSettings,
 };
-use millrace_testkit::allocator::{Counting, allocated_bytes};
+use millrace_testkit::allocator::{CountingAllocator, allocated_bytes};
 use support::{LIMIT, LOG, NOW, frame_of, random_records};
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
 /// Bytes that `work` allocates.
 fn allocated(work: impl FnOnce()) -> usize {

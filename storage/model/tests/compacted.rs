@@ -139,19 +139,19 @@ fn an_empty_frame_is_valid() {
 fn compatible_adjacent_empty_frames_are_merged() {
     let first = empty(10, 20, None);
     assert_eq!(
-        first.joined(&empty(20, 25, None)),
+        first.merged_with(&empty(20, 25, None)),
         Some(empty(10, 25, None))
     );
-    assert_eq!(first.joined(&empty(20, 25, Some(stamp(0)))), None);
-    assert_eq!(empty(0, 10, Some(stamp(0))).joined(&first), None);
+    assert_eq!(first.merged_with(&empty(20, 25, Some(stamp(0)))), None);
+    assert_eq!(empty(0, 10, Some(stamp(0))).merged_with(&first), None);
     let later_epoch = EmptyFrame {
         epoch: LeaderEpoch(4),
         ..empty(20, 25, None)
     };
-    assert_eq!(first.joined(&later_epoch), None);
+    assert_eq!(first.merged_with(&later_epoch), None);
     let max = 10 + i32::MAX as u64;
-    assert!(first.joined(&empty(20, max, None)).is_some());
-    assert_eq!(first.joined(&empty(20, max + 1, None)), None);
+    assert!(first.merged_with(&empty(20, max, None)).is_some());
+    assert_eq!(first.merged_with(&empty(20, max + 1, None)), None);
     check(&empty(10, max, None).encode(LOG.checksum_seed()));
 }
 

@@ -117,7 +117,7 @@ fn offset_and_epoch_are_stored_in_frame_and_batch_headers() {
 }
 
 #[test]
-fn a_produced_frame_is_self_contained() {
+fn a_produced_frame_with_trailing_bytes_or_an_offset_is_rejected() {
     let records = random_records(&mut Rng::with_seed(7), true);
     let mut bytes = frame_of(&records, &BatchSpec::default());
     let frame_len = bytes.len();

@@ -36,9 +36,9 @@ fn frame_header() -> FrameHeader {
 }
 
 #[test]
-fn the_frame_header() {
+fn the_frame_header_matches_its_golden_bytes() {
     let bytes = frame_header().seal(LOG.checksum_seed());
-    let map = [
+    let golden = [
         "4d524631",
         "c98f75bc", // checksum
         "90000000",
@@ -52,7 +52,7 @@ fn the_frame_header() {
         "3837363534333231",
         "4847464544434241",
     ];
-    assert_eq!(hex(&bytes), map.concat());
+    assert_eq!(hex(&bytes), golden.concat());
     let parsed = FrameHeader::parse(&bytes, LOG.checksum_seed()).unwrap();
     assert_eq!(
         FrameHeader {
@@ -64,7 +64,7 @@ fn the_frame_header() {
 }
 
 #[test]
-fn the_write_header() {
+fn the_write_header_matches_its_golden_bytes() {
     let header = WriteHeader {
         magic: WriteHeader::MAGIC,
         checksum: 0,
@@ -77,7 +77,7 @@ fn the_write_header() {
         reserved: [0; 2],
     };
     let bytes = header.seal(LOG.checksum_seed());
-    let map = [
+    let golden = [
         "4d525731",
         "99abf5d8", // checksum
         "00000100",
@@ -88,7 +88,7 @@ fn the_write_header() {
         "3837363534333231",
         "00000000000000000000000000000000",
     ];
-    assert_eq!(hex(&bytes), map.concat());
+    assert_eq!(hex(&bytes), golden.concat());
     let parsed = WriteHeader::parse(&bytes, LOG.checksum_seed()).unwrap();
     assert_eq!(
         WriteHeader {
@@ -150,8 +150,8 @@ const ZSTD: &str = "\
     310268010e00d80402010100";
 
 #[test]
-fn the_uncompressed_batch() {
-    let map = [
+fn an_uncompressed_batch_matches_its_golden_bytes() {
+    let golden = [
         "0000000000000000", // base offset
         "0000004f",         // length
         "00000000",         // partition leader epoch
@@ -177,12 +177,12 @@ fn the_uncompressed_batch() {
         "0101",             // null key, null value
         "00",               // no headers
     ];
-    assert_eq!(hex(&batch(Compression::None)), map.concat());
+    assert_eq!(hex(&batch(Compression::None)), golden.concat());
 }
 
 /// Compressor output may change between versions, but old bytes must remain readable.
 #[test]
-fn batches_of_every_compression() {
+fn golden_batches_of_every_codec_are_readable() {
     let records = read_all(RecordBatch::check(&batch(Compression::None)).unwrap());
     assert_eq!(records.len(), 2);
     for (golden, compression) in [GZIP, SNAPPY, LZ4, ZSTD]
@@ -200,7 +200,7 @@ fn batches_of_every_compression() {
 
 /// RFC 3720, appendix B.4.
 #[test]
-fn the_published_vectors_of_crc_32c() {
+fn crc_32c_matches_the_published_vectors() {
     let ascending: Vec<u8> = (0..32).collect();
     let descending: Vec<u8> = (0..32).rev().collect();
     let read_command = unhex(
@@ -223,7 +223,7 @@ fn the_published_vectors_of_crc_32c() {
 }
 
 #[test]
-fn the_seed_of_a_log() {
+fn the_checksum_seed_is_the_crc_of_the_log_id() {
     let bytes = [&LOG.topic.0[..], &LOG.partition.0.to_le_bytes()].concat();
     assert_eq!(LOG.checksum_seed(), crc32c::crc32c(&bytes));
 }

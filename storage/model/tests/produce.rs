@@ -179,18 +179,18 @@ fn timestamp_bounds_are_enforced() {
 #[test]
 fn the_max_timestamp_comes_from_the_records_not_the_header() {
     let seed = LOG.checksum_seed();
-    let right = batch_at(&[NOW.0 - 5, NOW.0 + 60, NOW.0]);
+    let correct = batch_at(&[NOW.0 - 5, NOW.0 + 60, NOW.0]);
     let stored = |batch: &[u8]| {
         let mut buffer = buffer_for(batch);
         let frame = ProducedFrame::check_batch(&mut buffer, batch.len(), seed, &limits(), NOW);
         frame.unwrap().assign(Offset(7), LeaderEpoch(3), NOW);
         buffer
     };
-    let expected = stored(&right);
+    let expected = stored(&correct);
     let frame = Frame::check_stored(&expected, seed).unwrap();
     assert_eq!(frame.header().max_timestamp, Timestamp(NOW.0 + 60));
     for wrong in [-1, NOW.0 - 5, i64::MAX, i64::MIN] {
-        let wrong = patched(right.clone(), MAX_TIMESTAMP, &wrong.to_be_bytes());
+        let wrong = patched(correct.clone(), MAX_TIMESTAMP, &wrong.to_be_bytes());
         assert_eq!(stored(&wrong), expected);
         // As a native client would send it.
         let mut framed = frame_for_batch(LOG, &wrong).unwrap();
@@ -208,11 +208,14 @@ fn a_client_that_claims_log_append_time_gets_the_kafka_error() {
         ..limits()
     };
     let code = |batch: &[u8], limits| produce(batch, limits).unwrap_err().code();
-    let dated = claims(&[NOW.0]);
-    assert_eq!(code(&dated, &log_append_time), ErrorCode::InvalidTimestamp);
+    let timestamped = claims(&[NOW.0]);
+    assert_eq!(
+        code(&timestamped, &log_append_time),
+        ErrorCode::InvalidTimestamp
+    );
     assert_eq!(code(&claims(&[-1]), &limits()), ErrorCode::InvalidTimestamp);
-    let (seed, mut buffer) = (LOG.checksum_seed(), buffer_for(&dated));
-    let frame = ProducedFrame::check_batch(&mut buffer, dated.len(), seed, &limits(), NOW);
+    let (seed, mut buffer) = (LOG.checksum_seed(), buffer_for(&timestamped));
+    let frame = ProducedFrame::check_batch(&mut buffer, timestamped.len(), seed, &limits(), NOW);
     let frame = frame.unwrap().assign(Offset(7), LeaderEpoch(3), NOW);
     let attributes = frame.batch().header().attributes;
     assert_eq!(attributes.timestamp_type(), TimestampType::CreateTime);
@@ -297,11 +300,11 @@ fn an_unframed_batch_converts_to_the_native_frame() {
         let batch = batch_of(&records, &BatchSpec::default());
         let (mut framed, mut unframed) =
             (frame_for_batch(LOG, &batch).unwrap(), buffer_for(&batch));
-        let of_frame = ProducedFrame::check(&mut framed, seed, &limits(), NOW).unwrap();
-        of_frame.assign(Offset(7), LeaderEpoch(3), NOW);
-        let of_batch =
+        let from_frame = ProducedFrame::check(&mut framed, seed, &limits(), NOW).unwrap();
+        from_frame.assign(Offset(7), LeaderEpoch(3), NOW);
+        let from_batch =
             ProducedFrame::check_batch(&mut unframed, batch.len(), seed, &limits(), NOW).unwrap();
-        of_batch.assign(Offset(7), LeaderEpoch(3), NOW);
+        from_batch.assign(Offset(7), LeaderEpoch(3), NOW);
         assert_eq!(framed, unframed);
     }
 }

@@ -13,7 +13,7 @@ fn resolve(overrides: &[(&str, &str)]) -> Result<TopicSettings, SettingError> {
 }
 
 #[test]
-fn the_defaults() {
+fn every_setting_has_the_expected_default() {
     let entries: Vec<_> = TopicSettings::default()
         .entries()
         .into_iter()
@@ -232,7 +232,7 @@ fn rejections_describe_valid_values() {
     ];
     for (name, value, reason) in rejected {
         let error = resolve(&[(name, value)]).unwrap_err();
-        assert_eq!(error.why, reason, "{name}={value}");
+        assert_eq!(error.reason, reason, "{name}={value}");
         assert_eq!(error.to_string(), format!("{name}={value}: {reason}"));
     }
 }
@@ -240,7 +240,7 @@ fn rejections_describe_valid_values() {
 #[test]
 fn a_duplicate_setting_is_rejected() {
     let error = resolve(&[("segment.ms", "1"), ("flush.ms", "1"), ("segment.ms", "1")]);
-    assert_eq!(error.unwrap_err().why, "is given more than once");
+    assert_eq!(error.unwrap_err().reason, "is given more than once");
 }
 
 #[test]

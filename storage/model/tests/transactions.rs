@@ -21,12 +21,12 @@ fn marker(result: TransactionResult) -> TransactionMarker {
 
 /// The bytes follow Kafka's schemas.
 #[test]
-fn the_marker_of_a_commit() {
+fn a_commit_marker_matches_its_golden_bytes() {
     let seed = LOG.checksum_seed();
     let marker = marker(TransactionResult::Commit);
     let bytes = marker.frame(Offset(100), LeaderEpoch(7), NOW, seed);
     let frame = Frame::check_stored(&bytes, seed).unwrap();
-    let map = [
+    let golden = [
         "0000000000000064", // base offset
         "00000042",         // length
         "00000007",         // partition leader epoch
@@ -48,7 +48,7 @@ fn the_marker_of_a_commit() {
     ];
     let batch = frame.batch().bytes().iter();
     let hex: String = batch.map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(hex, map.concat());
+    assert_eq!(hex, golden.concat());
     assert_eq!(TransactionMarker::of(&frame.batch()), Some(marker));
 }
 
@@ -113,19 +113,19 @@ fn transactional_batches_are_accepted_where_transactions_are_enabled() {
         base_sequence: Sequence(0),
     };
     let batch = transactional(Some(stamp));
-    assert_eq!(validate(&batch, Transactions::Served), Ok(()));
-    let rejected = validate(&batch, Transactions::Refused).unwrap_err();
+    assert_eq!(validate(&batch, Transactions::Accepted), Ok(()));
+    let rejected = validate(&batch, Transactions::Rejected).unwrap_err();
     assert!(matches!(rejected, ProduceError::Attribute(_)), "{rejected}");
     let plain = batch_of(
         &random_records(&mut fastrand::Rng::with_seed(4), true),
         &BatchSpec::default(),
     );
-    assert_eq!(validate(&plain, Transactions::Served), Ok(()));
+    assert_eq!(validate(&plain, Transactions::Accepted), Ok(()));
 }
 
 #[test]
-fn a_marker_needs_a_producer() {
-    let rejected = validate(&transactional(None), Transactions::Served).unwrap_err();
+fn a_transactional_batch_needs_a_producer() {
+    let rejected = validate(&transactional(None), Transactions::Accepted).unwrap_err();
     assert_eq!(rejected.code(), ErrorCode::InvalidRecord);
     assert!(
         matches!(rejected, ProduceError::Producer { .. }),
@@ -134,13 +134,13 @@ fn a_marker_needs_a_producer() {
 }
 
 #[test]
-fn a_client_sends_no_marker() {
+fn a_marker_from_a_client_is_rejected() {
     let bytes = marker(TransactionResult::Commit).frame(
         Offset::ZERO,
         LeaderEpoch(0),
         NOW,
         LOG.checksum_seed(),
     );
-    let rejected = validate(&bytes[FRAME_HEADER_LEN..][..78], Transactions::Served);
+    let rejected = validate(&bytes[FRAME_HEADER_LEN..][..78], Transactions::Accepted);
     assert_eq!(rejected, Err(ProduceError::Attribute("control")));
 }

@@ -1,7 +1,7 @@
 //! Filters one frame at a time. Does no I/O and holds no borrowed state, so that a large compressed
 //! batch can be processed on another thread.
 
-use super::{Aborted, OpenTransactions, RecordFilter};
+use super::{AbortedTransactions, OpenTransactions, RecordFilter};
 use millrace_model::batch::Filtered;
 use millrace_model::{Frame, FrameFilter, Timestamp};
 use std::sync::Arc;
@@ -22,13 +22,13 @@ pub(crate) struct FrameCleaner {
     pub(crate) record_filter: RecordFilter,
     pub(crate) filter: FrameFilter,
     pub(crate) seed: u32,
-    pub(crate) aborted: Arc<Aborted>,
+    pub(crate) aborted: Arc<AbortedTransactions>,
     pub(crate) open_transactions: OpenTransactions,
 }
 
 impl FrameCleaner {
     /// Filters the next frame. Frames must be passed in log order, from the start of the log.
-    pub(crate) fn pass(&mut self, frame: &Frame<'_>) -> FilteredFrame {
+    pub(crate) fn filter_frame(&mut self, frame: &Frame<'_>) -> FilteredFrame {
         let batch = frame.batch();
         let attributes = batch.header().attributes;
         if attributes.is_control() {
@@ -37,7 +37,7 @@ impl FrameCleaner {
         if !attributes.is_transactional() {
             return self.filter_records(frame);
         }
-        let filtered = match self.aborted.has(frame) {
+        let filtered = match self.aborted.contains(frame) {
             true => FilteredFrame::Empty {
                 removed: frame.header().record_count,
             },
@@ -53,7 +53,10 @@ impl FrameCleaner {
     /// Handles a control batch. Its key is a record type, not one of the topic's keys.
     fn filter_marker(&mut self, frame: &Frame<'_>) -> FilteredFrame {
         let (header, batch) = (frame.header(), frame.batch());
-        if self.open_transactions.ends(batch.header().producer_id) {
+        if self
+            .open_transactions
+            .handle_marker(batch.header().producer_id)
+        {
             let delete_horizon = Timestamp::default();
             return FilteredFrame::Whole { delete_horizon };
         }
@@ -72,14 +75,14 @@ impl FrameCleaner {
 
     fn filter_records(&mut self, frame: &Frame<'_>) -> FilteredFrame {
         let header = frame.header();
-        let (current_horizon, mut has_deletion) = (header.delete_horizon, false);
+        let (current_horizon, mut has_tombstone) = (header.delete_horizon, false);
         let filtered = self.filter.filter(frame, |records, retain_flags| {
-            has_deletion |=
+            has_tombstone |=
                 self.record_filter
                     .select_records(records, current_horizon, retain_flags)?;
             Ok(())
         });
-        let delete_horizon = match has_deletion {
+        let delete_horizon = match has_tombstone {
             true => self
                 .record_filter
                 .delete_horizon(current_horizon, header.next_offset()),

@@ -8,14 +8,14 @@ use millrace_model::Offset;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-/// Both halves of a key's hash, and the offset of its newest record plus one; zero marks a free slot.
+/// Both halves of a key's hash, and the offset of its latest record plus one; zero marks a free slot.
 type Slot = [u64; 3];
 
 /// The minimum table size, which ensures that a pass makes progress.
 const MIN_SLOTS: u64 = 16;
 
 /// At most three of every this many slots are filled. A higher load factor makes probing slow.
-const FILLED_OF: u64 = 4;
+const LOAD_FACTOR_DENOMINATOR: u64 = 4;
 
 /// A key's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,17 +25,19 @@ pub(crate) struct KeyHash([u64; 2]);
 pub(crate) const LOOKUP_BATCH: usize = 32;
 
 /// An open-addressing hash table from key hash to latest offset.
-pub(crate) struct NewestOffsets {
+pub(crate) struct KeyMap {
     hasher: SipHasher13,
     slots: Vec<Slot>,
     free_slots: u64,
 }
 
-impl NewestOffsets {
+impl KeyMap {
     /// Creates a table for at most `keys` keys, using at most `memory` bytes.
     pub(crate) fn new(keys: u64, memory: usize) -> Self {
         let max_slots = (memory / size_of::<Slot>()) as u64;
-        let needed_slots = keys.div_ceil(FILLED_OF - 1).saturating_mul(FILLED_OF);
+        let needed_slots = keys
+            .div_ceil(LOAD_FACTOR_DENOMINATOR - 1)
+            .saturating_mul(LOAD_FACTOR_DENOMINATOR);
         let slots = needed_slots.min(max_slots).max(MIN_SLOTS);
         let random = || RandomState::new().build_hasher().finish();
         Self {
@@ -44,7 +46,7 @@ impl NewestOffsets {
                 [0; 3];
                 usize::try_from(slots).expect("the size is below the memory limit")
             ],
-            free_slots: slots / FILLED_OF * (FILLED_OF - 1),
+            free_slots: slots / LOAD_FACTOR_DENOMINATOR * (LOAD_FACTOR_DENOMINATOR - 1),
         }
     }
 
@@ -61,8 +63,8 @@ impl NewestOffsets {
 
     /// Inserts keys with their offsets, which must follow all previously inserted offsets. If the
     /// table fills up, stops and returns the offset of the first record that did not fit.
-    pub(crate) fn note(&mut self, records: &[(KeyHash, Offset)]) -> Option<Offset> {
-        self.fetch(records.iter().map(|(key, _)| *key));
+    pub(crate) fn insert_all(&mut self, records: &[(KeyHash, Offset)]) -> Option<Offset> {
+        self.prefetch(records.iter().map(|(key, _)| *key));
         for (key, offset) in records {
             let at = self.slot_of(*key);
             if self.slots[at][2] == 0 {
@@ -77,14 +79,14 @@ impl NewestOffsets {
     }
 
     /// Returns the latest offset recorded for a key.
-    pub(crate) fn newest(&self, key: KeyHash) -> Option<Offset> {
+    pub(crate) fn latest_offset(&self, key: KeyHash) -> Option<Offset> {
         let newest = self.slots[self.slot_of(key)][2];
         newest.checked_sub(1).map(Offset)
     }
 
     /// Prefetches the slots of several keys. The table is larger than the CPU caches, so each
     /// lookup would otherwise stall separately.
-    pub(crate) fn fetch(&self, keys: impl Iterator<Item = KeyHash>) {
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
         let fetched = keys.fold(0, |acc, key| acc ^ self.slots[self.first_slot(key)][2]);
         std::hint::black_box(fetched);
     }
@@ -112,34 +114,40 @@ impl NewestOffsets {
 mod tests {
     use super::*;
 
-    fn insert(table: &mut NewestOffsets, key: u64, offset: u64) -> bool {
+    fn insert(table: &mut KeyMap, key: u64, offset: u64) -> bool {
         let key = table.hash(&key.to_le_bytes());
-        table.note(&[(key, Offset(offset))]).is_none()
+        table.insert_all(&[(key, Offset(offset))]).is_none()
     }
 
-    fn newest(table: &NewestOffsets, key: u64) -> Option<u64> {
-        let newest = table.newest(table.hash(&key.to_le_bytes()));
+    fn latest_offset(table: &KeyMap, key: u64) -> Option<u64> {
+        let newest = table.latest_offset(table.hash(&key.to_le_bytes()));
         newest.map(|offset| offset.0)
     }
 
     #[test]
-    fn the_newest_offset_of_each_key() {
-        let mut table = NewestOffsets::new(1000, usize::MAX);
+    fn each_key_maps_to_its_latest_offset() {
+        let mut table = KeyMap::new(1000, usize::MAX);
         assert!((0..5000).all(|offset| insert(&mut table, offset % 1000, offset)));
-        assert!((0..1000).all(|key| newest(&table, key) == Some(4000 + key)));
-        assert_eq!(newest(&table, 1000), None);
+        assert!((0..1000).all(|key| latest_offset(&table, key) == Some(4000 + key)));
+        assert_eq!(latest_offset(&table, 1000), None);
     }
 
     #[test]
     fn full_table_accepts_only_existing_keys() {
-        let mut table = NewestOffsets::new(u64::MAX, 24 * 100);
+        let mut table = KeyMap::new(u64::MAX, 24 * 100);
         let inserted = (0..1000).take_while(|key| insert(&mut table, *key, *key));
         assert_eq!(inserted.count(), 75);
         assert!(insert(&mut table, 5, 100));
-        assert_eq!((newest(&table, 5), newest(&table, 75)), (Some(100), None));
+        assert_eq!(
+            (latest_offset(&table, 5), latest_offset(&table, 75)),
+            (Some(100), None)
+        );
         let keys = [5, 76, 6].map(|key: u64| (table.hash(&key.to_le_bytes()), Offset(200 + key)));
-        assert_eq!(table.note(&keys), Some(Offset(276)));
-        assert_eq!((newest(&table, 5), newest(&table, 6)), (Some(205), Some(6)));
-        assert!(insert(&mut NewestOffsets::new(10, 0), 1, 1));
+        assert_eq!(table.insert_all(&keys), Some(Offset(276)));
+        assert_eq!(
+            (latest_offset(&table, 5), latest_offset(&table, 6)),
+            (Some(205), Some(6))
+        );
+        assert!(insert(&mut KeyMap::new(10, 0), 1, 1));
     }
 }

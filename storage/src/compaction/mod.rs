@@ -23,18 +23,18 @@ mod transactions;
 
 pub(crate) use frame_cleaner::{FilteredFrame, FrameCleaner};
 pub(crate) use key_scan::KeyMapBuilder;
-pub(crate) use keys::NewestOffsets;
+pub(crate) use keys::KeyMap;
 pub(crate) use plan::{Scope, SegmentInfo, next_check, scope};
 pub use ranges::{CleanedRange, RangeCleaner, RangeScan, TombstoneRules};
 pub(crate) use record_filter::RecordFilter;
-pub(crate) use rewriter::{NewestBatches, RewriteContext, Rewriter};
-pub(crate) use transactions::{Aborted, OpenTransactions};
+pub(crate) use rewriter::{LatestBatches, RewriteContext, Rewriter};
+pub(crate) use transactions::{AbortedTransactions, OpenTransactions};
 
 use std::cmp::Ordering;
 
 /// The urgency of compacting a log. The greatest value is compacted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Due {
+pub struct CompactionUrgency {
     /// Bytes in the uncompacted segments that are eligible for compaction.
     pub dirty_bytes: u64,
     /// Bytes in the already compacted segments before them.
@@ -43,7 +43,7 @@ pub struct Due {
     pub max_lag: bool,
 }
 
-impl Ord for Due {
+impl Ord for CompactionUrgency {
     /// Logs that have reached the maximum lag rank highest, followed by those with the higher dirty
     /// ratio.
     fn cmp(&self, other: &Self) -> Ordering {
@@ -58,7 +58,7 @@ impl Ord for Due {
     }
 }
 
-impl PartialOrd for Due {
+impl PartialOrd for CompactionUrgency {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -66,7 +66,7 @@ impl PartialOrd for Due {
 
 /// The result of [`crate::Log::compact`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Compacted {
+pub struct CompactionResult {
     /// The number of input segments.
     pub segments_before: usize,
     /// The number of output segments.
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn logs_are_ordered_by_urgency() {
-        let due = |dirty_bytes, clean_bytes, max_lag| Due {
+        let due = |dirty_bytes, clean_bytes, max_lag| CompactionUrgency {
             dirty_bytes,
             clean_bytes,
             max_lag,

@@ -4,7 +4,7 @@
 //! compacted, followed by a *dirty* part. A pass finds the latest record of each key in the dirty
 //! part and rewrites everything up to that part's end.
 
-use super::Due;
+use super::CompactionUrgency;
 use millrace_model::{Offset, Timestamp, TopicSettings};
 use std::ops::Range;
 
@@ -39,7 +39,7 @@ pub(crate) struct Scope {
     pub(crate) clean: usize,
     /// The first offset of the dirty part.
     pub(crate) dirty_from: Offset,
-    pub(crate) due: Due,
+    pub(crate) urgency: CompactionUrgency,
 }
 
 /// Returns the segments that can be compacted at `now`, or `None` if they are all clean. `segments`
@@ -79,14 +79,14 @@ pub(crate) fn scope(
             segments: first..at,
             clean,
             dirty_from: segment.base.max(segment.compacted_to),
-            due: Due {
+            urgency: CompactionUrgency {
                 dirty_bytes: 0,
                 clean_bytes,
                 max_lag: !is_younger(segment.created, now, settings.max_compaction_lag_ms),
             },
         });
         scope.segments.end = at + 1;
-        scope.due.dirty_bytes += segment.bytes;
+        scope.urgency.dirty_bytes += segment.bytes;
     }
     scope
 }
@@ -116,11 +116,11 @@ pub(crate) fn next_check(
 impl Scope {
     /// Whether a pass should start now.
     pub(crate) fn is_due(&self, settings: &TopicSettings) -> bool {
-        let Due {
+        let CompactionUrgency {
             dirty_bytes,
             clean_bytes,
             max_lag,
-        } = self.due;
+        } = self.urgency;
         let ratio = settings.min_cleanable_dirty_ratio;
         max_lag || ratio.is_exceeded(dirty_bytes, clean_bytes)
     }
@@ -186,7 +186,10 @@ mod tests {
             Offset(25),
             "a pass ended inside the segment"
         );
-        assert_eq!((scope.due.clean_bytes, scope.due.dirty_bytes), (200, 200));
+        assert_eq!(
+            (scope.urgency.clean_bytes, scope.urgency.dirty_bytes),
+            (200, 200)
+        );
         assert!(!scope.is_due(&settings));
         assert!(evaluate(log(5, 15), &settings, (0, 1000)).is_some_and(|s| s.is_due(&settings)));
         assert_eq!(evaluate(log(5, 40), &settings, (0, 1000)), None);
@@ -210,7 +213,7 @@ mod tests {
                 ..TopicSettings::default()
             };
             let scope = evaluate(log(5, 30), &settings, (0, 1000)).unwrap();
-            (scope.due.max_lag, scope.is_due(&settings))
+            (scope.urgency.max_lag, scope.is_due(&settings))
         };
         assert_eq!(due(71), (false, false));
         assert_eq!(due(70), (true, true));

@@ -5,7 +5,9 @@
 //! [`RangeCleaner`]. Each range comes with the aborted transactions that overlap it. No producer
 //! state is rebuilt from such ranges, so empty frames keep no producer.
 
-use super::{Aborted, FilteredFrame, FrameCleaner, KeyMapBuilder, OpenTransactions, RecordFilter};
+use super::{
+    AbortedTransactions, FilteredFrame, FrameCleaner, KeyMapBuilder, OpenTransactions, RecordFilter,
+};
 use crate::{AbortedTransaction, frames};
 use millrace_model::{
     EmptyFrame, FRAME_HEADER_LEN, Frame, FrameFilter, FrameHeader, LogId, Offset, Timestamp,
@@ -63,8 +65,8 @@ impl RangeScan {
 
     /// Adds the next range, whose frames must be valid.
     pub fn add(&mut self, frames: &[u8], aborted: Vec<AbortedTransaction>) {
-        self.keys.aborted = Arc::new(Aborted::new(aborted));
-        let full_at = parsed(frames, self.seed).find_map(|frame| self.keys.note(&frame));
+        self.keys.aborted = Arc::new(AbortedTransactions::new(aborted));
+        let full_at = parse_frames(frames, self.seed).find_map(|frame| self.keys.add_frame(&frame));
         self.end = full_at.map_or(self.end, |full_at| full_at.min(self.end));
     }
 
@@ -79,7 +81,7 @@ impl RangeScan {
     pub fn finish(self, rules: TombstoneRules) -> RangeCleaner {
         RangeCleaner(FrameCleaner {
             record_filter: RecordFilter {
-                newest: self.keys.newest,
+                key_map: self.keys.key_map,
                 covered_to: self.end,
                 tombstones_from: rules.retain_from,
                 now: rules.now,
@@ -99,9 +101,9 @@ impl RangeCleaner {
     pub fn clean(&mut self, frames: &[u8], aborted: Vec<AbortedTransaction>) -> CleanedRange {
         let (cleaner, mut range) = (&mut self.0, CleanedRange::default());
         let seed = cleaner.seed;
-        cleaner.aborted = Arc::new(Aborted::new(aborted));
-        for frame in parsed(frames, seed) {
-            match cleaner.pass(&frame) {
+        cleaner.aborted = Arc::new(AbortedTransactions::new(aborted));
+        for frame in parse_frames(frames, seed) {
+            match cleaner.filter_frame(&frame) {
                 FilteredFrame::Whole { delete_horizon } => {
                     let header = FrameHeader {
                         delete_horizon,
@@ -125,38 +127,38 @@ impl RangeCleaner {
                         },
                         seed,
                     );
-                    range.aborted.extend(cleaner.aborted.of(&frame));
+                    range.aborted.extend(cleaner.aborted.find_by_frame(&frame));
                     range.removed += u64::from(removed);
                 }
             }
         }
-        range.end_empty(seed);
+        range.flush_empty(seed);
         range
     }
 }
 
 impl CleanedRange {
     fn push(&mut self, bytes: &[u8], seed: u32) {
-        self.end_empty(seed);
+        self.flush_empty(seed);
         self.frames.extend_from_slice(bytes);
     }
 
     fn push_empty(&mut self, empty: EmptyFrame, seed: u32) {
-        let joined = self.empty.and_then(|before| before.joined(&empty));
-        if joined.is_none() {
-            self.end_empty(seed);
+        let merged = self.empty.and_then(|before| before.merged_with(&empty));
+        if merged.is_none() {
+            self.flush_empty(seed);
         }
-        self.empty = joined.or(Some(empty));
+        self.empty = merged.or(Some(empty));
     }
 
-    fn end_empty(&mut self, seed: u32) {
+    fn flush_empty(&mut self, seed: u32) {
         if let Some(empty) = self.empty.take() {
             self.frames.extend_from_slice(&empty.encode(seed));
         }
     }
 }
 
-fn parsed(frames: &[u8], seed: u32) -> impl Iterator<Item = Frame<'_>> {
+fn parse_frames(frames: &[u8], seed: u32) -> impl Iterator<Item = Frame<'_>> {
     frames::iter_frames(frames).map(move |frame| {
         Frame::check_stored(frame, seed).expect("the caller has validated the frames")
     })

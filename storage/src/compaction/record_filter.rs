@@ -1,6 +1,6 @@
 //! Decides which records compaction retains. Does no I/O.
 
-use super::keys::{KeyHash, LOOKUP_BATCH, NewestOffsets};
+use super::keys::{KeyHash, KeyMap, LOOKUP_BATCH};
 use crate::planted::{Planted, is_planted};
 use millrace_model::batch::Records;
 use millrace_model::{BatchError, Offset, Timestamp};
@@ -8,7 +8,7 @@ use millrace_model::{BatchError, Offset, Timestamp};
 /// The state that one compaction pass uses to decide which records to retain.
 pub(crate) struct RecordFilter {
     /// The latest offset of each key in the dirty part of the log.
-    pub(crate) newest: NewestOffsets,
+    pub(crate) key_map: KeyMap,
     /// The key map covers all offsets below this one, so this pass removes every record that they
     /// supersede.
     pub(crate) covered_to: Offset,
@@ -28,12 +28,12 @@ impl RecordFilter {
         let Some(key) = record.key else {
             return true;
         };
-        let newest = self.newest.newest(key);
-        let is_newest = newest.is_none_or(|newest| newest <= record.offset);
-        let is_over = self.is_expired(delete_horizon) || is_planted(Planted::HastyDeletion);
-        let may_go =
+        let latest = self.key_map.latest_offset(key);
+        let is_latest = latest.is_none_or(|latest| latest <= record.offset);
+        let is_expired = self.is_expired(delete_horizon) || is_planted(Planted::HastyDeletion);
+        let is_removable =
             record.is_tombstone && record.offset < self.covered_to.min(self.tombstones_from);
-        is_newest && !(may_go && is_over)
+        is_latest && !(is_removable && is_expired)
     }
 
     /// Pushes a retain flag for each record of a frame. Returns whether any tombstone is retained.
@@ -46,27 +46,27 @@ impl RecordFilter {
         delete_horizon: Timestamp,
         retain_flags: &mut Vec<bool>,
     ) -> Result<bool, BatchError> {
-        let (mut records, mut has_deletion) = (records.peekable(), false);
+        let (mut records, mut has_tombstone) = (records.peekable(), false);
         let mut lookup_batch = Vec::with_capacity(LOOKUP_BATCH);
         while records.peek().is_some() {
             lookup_batch.clear();
             for record in records.by_ref().take(LOOKUP_BATCH) {
                 let record = record?;
                 lookup_batch.push(RecordKeyInfo {
-                    key: record.key.map(|key| self.newest.hash(key)),
+                    key: record.key.map(|key| self.key_map.hash(key)),
                     offset: record.offset,
                     is_tombstone: record.key.is_some() && record.value.is_none(),
                 });
             }
-            self.newest
-                .fetch(lookup_batch.iter().filter_map(|record| record.key));
+            self.key_map
+                .prefetch(lookup_batch.iter().filter_map(|record| record.key));
             for record in &lookup_batch {
                 let is_retained = self.should_retain(record, delete_horizon);
-                has_deletion |= is_retained && record.is_tombstone;
+                has_tombstone |= is_retained && record.is_tombstone;
                 retain_flags.push(is_retained);
             }
         }
-        Ok(has_deletion)
+        Ok(has_tombstone)
     }
 
     /// Whether the delete horizon is set and has passed.

@@ -1,7 +1,7 @@
 //! Builds a compacted segment from the frames of other segments. Does no I/O: the caller supplies
 //! the frames and writes the output.
 
-use super::{Aborted, FilteredFrame};
+use super::{AbortedTransactions, FilteredFrame};
 use crate::disk::BLOCK_LEN;
 use crate::position::Position;
 use crate::scan::FrameSummary;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The base offset of each producer's latest batch, according to the producer state at the end of
 /// the compacted range. These frames are kept, empty if necessary, because followers rebuild
 /// producer state from them.
-pub(crate) type NewestBatches = BTreeMap<ProducerId, Offset>;
+pub(crate) type LatestBatches = BTreeMap<ProducerId, Offset>;
 
 /// The values recorded in the new segment's write headers.
 #[derive(Clone, Copy, Debug)]
@@ -48,12 +48,16 @@ pub(crate) struct Rewriter {
     /// The write that is being filled.
     write: Option<OpenWrite>,
     removed: u64,
-    aborted: Arc<Aborted>,
+    aborted: Arc<AbortedTransactions>,
 }
 
 impl Rewriter {
     /// Creates a rewriter for a segment with the base offset and creation time of `first`.
-    pub(crate) fn new(first: &Segment, context: RewriteContext, aborted: Arc<Aborted>) -> Self {
+    pub(crate) fn new(
+        first: &Segment,
+        context: RewriteContext,
+        aborted: Arc<AbortedTransactions>,
+    ) -> Self {
         Self {
             context,
             segment: Segment::new(first.base, first.created),
@@ -71,7 +75,7 @@ impl Rewriter {
         &mut self,
         frame: &Frame<'_>,
         filtered: &FilteredFrame,
-        batches: &NewestBatches,
+        batches: &LatestBatches,
     ) {
         match filtered {
             FilteredFrame::Whole { delete_horizon } => self.copy(frame, *delete_horizon),
@@ -125,21 +129,21 @@ impl Rewriter {
         self.open_write(epoch, end);
     }
 
-    fn add_empty(&mut self, mut empty: EmptyFrame, batches: &NewestBatches) {
+    fn add_empty(&mut self, mut empty: EmptyFrame, batches: &LatestBatches) {
         let is_needed = |id| batches.get(&id) == Some(&empty.base);
         if !empty.producer.is_some_and(|stamp| is_needed(stamp.id)) {
             empty.producer = None;
         }
         self.empty = match self.empty {
             None => Some(empty),
-            Some(before) => before.joined(&empty).or_else(|| {
-                self.put_empty();
+            Some(before) => before.merged_with(&empty).or_else(|| {
+                self.flush_empty();
                 Some(empty)
             }),
         };
     }
 
-    fn put_empty(&mut self) {
+    fn flush_empty(&mut self) {
         if let Some(empty) = self.empty.take() {
             let start = self.open_write(empty.epoch, empty.base);
             self.out.extend_from_slice(&empty.encode(self.context.seed));
@@ -149,7 +153,7 @@ impl Rewriter {
 
     /// Starts a frame and returns its position in `out`.
     fn begin_frame(&mut self, header: &FrameHeader) -> usize {
-        self.put_empty();
+        self.flush_empty();
         self.open_write(header.leader_epoch, header.base_offset)
     }
 
@@ -213,7 +217,7 @@ impl Rewriter {
     /// Returns the unsealed segment, the remaining bytes with their position, and the number of
     /// removed records.
     pub(crate) fn finish(mut self) -> (Segment, (Position, Vec<u8>), u64) {
-        self.put_empty();
+        self.flush_empty();
         self.close_write();
         (self.segment, (self.out_position, self.out), self.removed)
     }

@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 
 /// The aborted transactions in the compacted range.
 #[derive(Debug, Default)]
-pub(crate) struct Aborted {
+pub(crate) struct AbortedTransactions {
     /// Sorted by producer and then by first offset. One producer's transactions do not overlap.
     by_producer: Vec<AbortedTransaction>,
     by_marker: Vec<AbortedTransaction>,
 }
 
-impl Aborted {
+impl AbortedTransactions {
     pub(crate) fn new(transactions: Vec<AbortedTransaction>) -> Self {
         let (mut by_producer, mut by_marker) = (transactions.clone(), transactions);
         by_producer.sort_unstable();
@@ -30,12 +30,12 @@ impl Aborted {
     }
 
     /// Whether a frame's records belong to an aborted transaction.
-    pub(crate) fn has(&self, frame: &Frame<'_>) -> bool {
-        self.of(frame).is_some()
+    pub(crate) fn contains(&self, frame: &Frame<'_>) -> bool {
+        self.find_by_frame(frame).is_some()
     }
 
     /// Returns the aborted transaction that a frame's records belong to.
-    pub(crate) fn of(&self, frame: &Frame<'_>) -> Option<AbortedTransaction> {
+    pub(crate) fn find_by_frame(&self, frame: &Frame<'_>) -> Option<AbortedTransaction> {
         let header = frame.batch();
         let (header, base) = (header.header(), frame.header().base_offset);
         if !header.attributes.is_transactional() || header.attributes.is_control() {
@@ -74,7 +74,7 @@ impl OpenTransactions {
     }
 
     /// Handles the producer's marker. Returns whether its transaction has retained records.
-    pub(crate) fn ends(&mut self, producer: ProducerId) -> bool {
+    pub(crate) fn handle_marker(&mut self, producer: ProducerId) -> bool {
         self.producers.remove(&producer) && !is_planted(Planted::HastyMarkers)
     }
 }

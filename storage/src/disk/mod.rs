@@ -172,7 +172,10 @@ pub trait Disk: Clone + 'static {
     async fn sync_dir(&self, path: &Path) -> Result<(), DiskError>;
 
     /// Runs slow work off the shard's thread, if the implementation has a thread for it.
-    async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
         work()
     }
 }

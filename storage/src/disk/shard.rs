@@ -2,7 +2,7 @@
 //! and latency.
 
 #[cfg(feature = "simulated")]
-pub use either::{Pace, ShardDisk, ShardFile, WriteTotals};
+pub use either::{DiskLatency, ShardDisk, ShardFile, WriteTotals};
 
 /// The disk of a broker's shard.
 #[cfg(not(feature = "simulated"))]
@@ -25,11 +25,11 @@ mod either {
     use crate::disk::{Buffer, DirEntry, Disk, DiskError, File, IoKind, IoQueue, OpenMode, Page};
 
     /// The maximum write latency of a healthy disk.
-    const WRITE: Duration = Duration::from_millis(2);
+    const MAX_WRITE_LATENCY: Duration = Duration::from_millis(2);
 
     /// Controls simulated write latency. Clones control the same disk.
     #[derive(Clone, Debug, Default)]
-    pub struct Pace {
+    pub struct DiskLatency {
         extra_latency: Rc<Cell<Duration>>,
         is_hung: Rc<Cell<bool>>,
         delays_reads: Rc<Cell<bool>>,
@@ -57,7 +57,7 @@ mod either {
         pub journal_bytes: u64,
     }
 
-    impl Pace {
+    impl DiskLatency {
         /// Returns the writes since the last call.
         pub fn take_totals(&self) -> WriteTotals {
             self.totals.take()
@@ -99,7 +99,7 @@ mod either {
         }
 
         /// Waits as long as a write of `len` bytes takes.
-        async fn pass(&self, len: usize) -> Result<(), DiskError> {
+        async fn simulate_transfer(&self, len: usize) -> Result<(), DiskError> {
             let delay = pin!(async {
                 self.delay(len).await;
                 Ok(())
@@ -120,11 +120,11 @@ mod either {
                 self.idle_at.set(Some(end));
                 sleep(end - now).await;
             }
-            let max_latency = WRITE + self.extra_latency.get();
+            let max_latency = MAX_WRITE_LATENCY + self.extra_latency.get();
             let part = f64::from(random() as u32) / f64::from(u32::MAX);
             sleep(max_latency.mul_f64(part)).await;
             while self.is_hung.get() {
-                sleep(10 * WRITE).await;
+                sleep(10 * MAX_WRITE_LATENCY).await;
             }
         }
     }
@@ -135,7 +135,7 @@ mod either {
         /// Real files.
         Files(FileDisk),
         /// A simulated in-memory disk.
-        Memory(MemoryDisk, Pace),
+        Memory(MemoryDisk, DiskLatency),
     }
 
     impl ShardDisk {
@@ -144,11 +144,11 @@ mod either {
         pub fn with_queue(self, queue: IoQueue) -> Self {
             match self {
                 Self::Files(disk) => Self::Files(disk.with_queue(queue)),
-                Self::Memory(disk, pace) => Self::Memory(
+                Self::Memory(disk, latency) => Self::Memory(
                     disk,
-                    Pace {
+                    DiskLatency {
                         queue: Some(queue),
-                        ..pace
+                        ..latency
                     },
                 ),
             }
@@ -156,7 +156,9 @@ mod either {
 
         async fn delay_like_read(&self) -> Result<(), DiskError> {
             match self {
-                Self::Memory(_, pace) if pace.delays_reads.get() => Box::pin(pace.pass(0)).await,
+                Self::Memory(_, latency) if latency.delays_reads.get() => {
+                    Box::pin(latency.simulate_transfer(0)).await
+                }
                 _ => Ok(()),
             }
         }
@@ -173,7 +175,7 @@ mod either {
         /// A real file.
         File(OpenFile),
         /// An in-memory file.
-        Memory(MemoryFile, Pace),
+        Memory(MemoryFile, DiskLatency),
     }
 
     /// Dispatches an expression to either disk type.
@@ -210,14 +212,14 @@ mod either {
         async fn open(&self, path: &Path, mode: OpenMode) -> Result<ShardFile, DiskError> {
             match self {
                 Self::Files(disk) => disk.open(path, mode).await.map(ShardFile::File),
-                Self::Memory(disk, pace) => {
+                Self::Memory(disk, latency) => {
                     let file = disk.open(path, mode).await?;
                     let is_journal = path.parent().is_some_and(|it| it.ends_with("journal"));
                     Ok(ShardFile::Memory(
                         file,
-                        Pace {
+                        DiskLatency {
                             is_journal,
-                            ..pace.clone()
+                            ..latency.clone()
                         },
                     ))
                 }
@@ -251,7 +253,10 @@ mod either {
             on!(self, disk => disk.sync_dir(path).await)
         }
 
-        async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        async fn run_blocking<T: Send + 'static>(
+            &self,
+            work: impl FnOnce() -> T + Send + 'static,
+        ) -> T {
             millrace_runtime::blocking(work).await
         }
     }
@@ -263,12 +268,12 @@ mod either {
         async fn read_at(&self, pos: u64, len: usize) -> Result<Page, DiskError> {
             match self {
                 Self::File(file) => file.read_at(pos, len).await,
-                Self::Memory(file, pace) => {
-                    pace.read_bytes.update(|it| it + len as u64);
+                Self::Memory(file, latency) => {
+                    latency.read_bytes.update(|it| it + len as u64);
                     count(Cost::DeviceRead);
                     count_many(Cost::ReadByte, len);
-                    if pace.delays_reads.get() {
-                        Box::pin(pace.pass(0)).await?;
+                    if latency.delays_reads.get() {
+                        Box::pin(latency.simulate_transfer(0)).await?;
                     }
                     let mut reading = pin!(file.read_at(pos, len));
                     poll_fn(|cx| uncounted(|| reading.as_mut().poll(cx))).await
@@ -279,12 +284,12 @@ mod either {
         async fn write_at(&self, page: &Page, pos: u64) -> Result<(), DiskError> {
             match self {
                 Self::File(file) => file.write_at(page, pos).await,
-                Self::Memory(file, pace) => {
+                Self::Memory(file, latency) => {
                     count(Cost::DeviceWrite);
                     count_many(Cost::WrittenByte, page.as_ref().len());
-                    pace.count_write(page);
+                    latency.count_write(page);
                     let mut writing = pin!(async {
-                        pace.pass(page.as_ref().len()).await?;
+                        latency.simulate_transfer(page.as_ref().len()).await?;
                         file.write_at(page, pos).await
                     });
                     poll_fn(|cx| uncounted(|| writing.as_mut().poll(cx))).await
@@ -309,9 +314,9 @@ mod either {
         async fn sync(&self) -> Result<(), DiskError> {
             match self {
                 Self::File(file) => file.sync().await,
-                Self::Memory(file, pace) => {
+                Self::Memory(file, latency) => {
                     count(Cost::DeviceSync);
-                    pace.pass(0).await?;
+                    latency.simulate_transfer(0).await?;
                     file.sync().await
                 }
             }

@@ -7,7 +7,7 @@ use super::file::position;
 use super::handle::Journal;
 use super::held::PendingRun;
 use super::reader::LocatedRun;
-use super::ring::Next;
+use super::ring::NextWrite;
 use crate::disk::{BLOCK_LEN, Disk, DiskError};
 use crate::planted::{Planted, is_planted};
 use crate::storage::Shared;
@@ -15,7 +15,7 @@ use millrace_model::Timestamp;
 
 /// The next write's position, the tail that it records, the serial of the source write, and the
 /// runs to copy.
-type RunsToMove = (Next, (u64, u32), u64, Vec<PendingRun>);
+type RunsToMove = (NextWrite, (u64, u32), u64, Vec<PendingRun>);
 
 impl<D: Disk> Journal<D> {
     /// Moves stuck runs from the oldest chunk to the head if that chunk blocks a write of `min`
@@ -55,29 +55,29 @@ impl<D: Disk> Journal<D> {
             return None;
         }
         let tail = pending.oldest()?;
-        let is_much = pending.stuck_blocks() > shape.blocks() / 4;
+        let exceeds_limit = pending.stuck_blocks() > shape.blocks() / 4;
         let stuck = pending.stuck(shape);
-        let stuck = stuck.filter(|(serial, _)| !is_much && *serial < begin);
+        let stuck = stuck.filter(|(serial, _)| !exceeds_limit && *serial < begin);
         let next = stuck.and_then(|(serial, runs)| {
             let len = runs.iter().map(|(run, _)| HEADER_LEN + run.len());
             let blocks = (HEADER_LEN + len.sum::<usize>()).div_ceil(BLOCK_LEN) as u32;
             let next = match ring.next(blocks.max(min), tail.0) {
-                Next::Full => ring.next(blocks, tail.0),
+                NextWrite::Full => ring.next(blocks, tail.0),
                 next => next,
             };
             let target = match next {
-                Next::Runs { block, .. } => shape.chunk_of(block),
-                Next::TailUpdate { block } => shape.after(shape.chunk_of(block)),
-                Next::Full => return None,
+                NextWrite::Runs { block, .. } => shape.chunk_of(block),
+                NextWrite::TailUpdate { block } => shape.next_chunk(shape.chunk_of(block)),
+                NextWrite::Full => return None,
             };
             // Move only when necessary, or the runs would circle the journal forever.
-            let is_blocking = shape.after(target) == shape.chunk_of(tail.1);
+            let is_blocking = shape.next_chunk(target) == shape.chunk_of(tail.1);
             is_blocking.then_some((next, tail, serial, runs))
         });
         if let Some((.., runs)) = &next {
             pending.set_due(true);
             // A task that opens one of these logs waits for this write.
-            queue.carried = runs.iter().map(|(run, _)| run.run.log).collect();
+            queue.relocating_logs = runs.iter().map(|(run, _)| run.run.log).collect();
         }
         next
     }
@@ -91,9 +91,9 @@ impl<D: Disk> Journal<D> {
         (next, tail, from, runs): RunsToMove,
     ) -> Result<(), DiskError> {
         let (block, runs) = match next {
-            Next::Runs { block, .. } => (block, runs),
-            Next::TailUpdate { block } => (block, Vec::new()),
-            Next::Full => unreachable!("the write was placed"),
+            NextWrite::Runs { block, .. } => (block, runs),
+            NextWrite::TailUpdate { block } => (block, Vec::new()),
+            NextWrite::Full => unreachable!("the write was placed"),
         };
         let (mut bytes, mut run_at, mut moved) = (vec![0; HEADER_LEN], Vec::new(), Vec::new());
         let (mut start, mut old) = (0, Vec::new());
@@ -102,7 +102,7 @@ impl<D: Disk> Journal<D> {
             let (page, source_range) = self.read(&(start..last.frames.end)).await?;
             old = page.as_ref()[source_range].to_vec();
         }
-        for (located_run, mark) in runs {
+        for (located_run, progress) in runs {
             run_at.push(bytes.len());
             bytes.extend(located_run.run.encode(located_run.len()));
             let at = (located_run.frames.start - start) as usize;
@@ -110,7 +110,7 @@ impl<D: Disk> Journal<D> {
             bytes.extend_from_slice(&old[at..at + located_run.len()]);
             let frames = from..from + located_run.len() as u64;
             let run = located_run.run;
-            moved.push((LocatedRun { run, frames }, mark));
+            moved.push((LocatedRun { run, frames }, progress));
         }
         let header = JournalWrite::new(serial, tail, self.core.epoch, now);
         header.seal(&mut bytes, run_at.iter().copied(), self.core.label.seed());
@@ -118,12 +118,12 @@ impl<D: Disk> Journal<D> {
         self.write_page(&page, block).await?;
         let (mut queue, len) = (self.core.queue(), page.as_ref().len());
         if !moved.is_empty() {
-            queue.pending.moved(from);
-            self.done.borrow_mut().relocated_bytes += len as u64;
+            queue.pending.mark_relocated(from);
+            self.counters.borrow_mut().relocated_bytes += len as u64;
         }
         queue.advance(block, (len / BLOCK_LEN) as u32, tail.0);
         queue.pending.add(serial, block, moved);
-        queue.carried.clear();
+        queue.relocating_logs.clear();
         Ok(())
     }
 }

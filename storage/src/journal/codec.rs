@@ -67,7 +67,7 @@ impl Shape {
     }
 
     /// The chunk that is written after this one.
-    pub(crate) const fn after(self, chunk: u32) -> u32 {
+    pub(crate) const fn next_chunk(self, chunk: u32) -> u32 {
         (chunk + 1) % self.chunks
     }
 
@@ -130,11 +130,11 @@ impl Label {
     }
 
     fn decode_copy(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut from = checked(bytes, LABEL_MAGIC, 0)?;
-        if from.u32()? != VERSION {
+        let mut decoder = verify_header(bytes, LABEL_MAGIC, 0)?;
+        if decoder.u32()? != VERSION {
             return Err(DecodeError::Content("unknown format version"));
         }
-        let (chunk_blocks, bytes, id) = (from.u32()?, from.u64()?, from.u64()?);
+        let (chunk_blocks, bytes, id) = (decoder.u32()?, decoder.u64()?, decoder.u64()?);
         let chunk_len = u64::from(chunk_blocks) * BLOCK_LEN as u64;
         let chunks = bytes.checked_div(chunk_len).unwrap_or(0);
         let shape = u32::try_from(chunks).ok();
@@ -228,12 +228,12 @@ impl JournalWrite {
 
     /// Parses the header at the start of a block. Fails unless it belongs to this file.
     pub(crate) fn parse(block: &[u8], file_seed: u32) -> Result<Self, DecodeError> {
-        let mut from = checked(block, WRITE_MAGIC, file_seed)?;
-        let serial = from.u64()?;
-        let tail = (from.u64()?, from.u32()?);
-        let (epoch, now) = (from.u32()?, Timestamp(from.i64()?));
-        let (runs_len, runs, is_closing) = (from.u32()?, from.u32()?, from.u32()? == 1);
-        let checksum = from.u32()?;
+        let mut decoder = verify_header(block, WRITE_MAGIC, file_seed)?;
+        let serial = decoder.u64()?;
+        let tail = (decoder.u64()?, decoder.u32()?);
+        let (epoch, now) = (decoder.u32()?, Timestamp(decoder.i64()?));
+        let (runs_len, runs, is_closing) = (decoder.u32()?, decoder.u32()?, decoder.u32()? == 1);
+        let checksum = decoder.u32()?;
         match serial > 0 && tail.0 <= serial {
             true => Ok(Self {
                 serial,
@@ -330,17 +330,17 @@ impl JournalRun {
     /// Parses the run at the start of `bytes` and returns it with the length of its frames, which
     /// must be present.
     fn parse(bytes: &[u8], seed: u32) -> Result<(Self, usize), DecodeError> {
-        let mut from = checked(bytes, RUN_MAGIC, seed)?;
+        let mut decoder = verify_header(bytes, RUN_MAGIC, seed)?;
         let mut topic = [0; 16];
-        topic.copy_from_slice(from.bytes(16)?);
+        topic.copy_from_slice(decoder.bytes(16)?);
         let log = LogId {
             topic: TopicId(topic),
-            partition: PartitionId(from.u32()?),
+            partition: PartitionId(decoder.u32()?),
         };
-        let generation = from.u32()?;
-        let (base, next) = (Offset(from.u64()?), Offset(from.u64()?));
-        let in_log = Offset(from.u64()?);
-        let len = from.u32()? as usize;
+        let generation = decoder.u32()?;
+        let (base, next) = (Offset(decoder.u64()?), Offset(decoder.u64()?));
+        let in_log = Offset(decoder.u64()?);
+        let len = decoder.u32()? as usize;
         let is_valid = generation != 0 && in_log <= base && base < next;
         if !is_valid || len < HEADER_LEN || !len.is_multiple_of(FRAME_ALIGN) {
             return Err(DecodeError::Content("invalid run header"));
@@ -360,7 +360,7 @@ impl JournalRun {
 }
 
 /// Verifies a header's magic and checksum, and returns a decoder for the rest.
-fn checked(bytes: &[u8], magic: u32, seed: u32) -> Result<Decoder<'_>, DecodeError> {
+fn verify_header(bytes: &[u8], magic: u32, seed: u32) -> Result<Decoder<'_>, DecodeError> {
     let header = bytes.get(..HEADER_LEN).ok_or(DecodeError::Truncated)?;
     check_seal(header, magic, seed)?;
     Ok(Decoder::new(&header[8..]))

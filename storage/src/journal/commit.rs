@@ -94,8 +94,11 @@ impl GroupCommit {
             if let Some(id) = registration.id.take() {
                 state.waiters.retain(|waiter| waiter.id != id);
             }
-            let now = state.progress;
-            if now.durable >= serial || now.ended_turns != last_seen.ended_turns || now.has_failed {
+            let progress = state.progress;
+            if progress.durable >= serial
+                || progress.ended_turns != last_seen.ended_turns
+                || progress.has_failed
+            {
                 return Poll::Ready(());
             }
             state.next_waiter += 1;

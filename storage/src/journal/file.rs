@@ -70,7 +70,7 @@ impl<F: File<Page: AsRef<[u8]>>> Blocks for FileBlocks<'_, F> {
 }
 
 /// An opened journal file and its recovered contents.
-pub(super) struct Opened<D: Disk> {
+pub(super) struct OpenedJournal<D: Disk> {
     pub(super) file: D::File,
     pub(super) label: Label,
     pub(super) recovered: RecoveredJournal,
@@ -85,7 +85,7 @@ fn path<D: Disk>(storage: &Shared<D>, name: u32) -> PathBuf {
 pub(super) async fn open<D: Disk>(
     storage: &Shared<D>,
     name: u32,
-) -> Result<Option<Opened<D>>, DiskError> {
+) -> Result<Option<OpenedJournal<D>>, DiskError> {
     let path = path(storage, name);
     let mode = OpenMode::Write(Durability::EachWrite);
     let file = match storage.disk.open(&path, mode).await {
@@ -110,7 +110,7 @@ pub(super) async fn open<D: Disk>(
         source: io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
     })?;
     let recovered = reader::read(&blocks, label.shape, label.seed()).await?;
-    Ok(Some(Opened {
+    Ok(Some(OpenedJournal {
         file,
         label,
         recovered,
@@ -122,7 +122,7 @@ pub(super) async fn open_or_create<D: Disk>(
     storage: &Shared<D>,
     name: u32,
     plan: &JournalPlan,
-) -> Result<Opened<D>, DiskError> {
+) -> Result<OpenedJournal<D>, DiskError> {
     if let Some(opened) = open(storage, name).await? {
         return Ok(opened);
     }
@@ -223,8 +223,8 @@ pub(super) async fn list<D: Disk>(storage: &Shared<D>) -> Result<Vec<u32>, DiskE
         .iter()
         .filter_map(|entry| {
             let name = entry.name.parse().ok()?;
-            let is_plain = u32::to_string(&name) == entry.name;
-            is_plain.then_some(name)
+            let is_canonical = u32::to_string(&name) == entry.name;
+            is_canonical.then_some(name)
         })
         .collect();
     names.sort_unstable();

@@ -2,8 +2,8 @@
 
 use super::codec::Label;
 use super::commit::GroupCommit;
-use super::file::{self, JournalPlan, Opened};
-use super::held::{LogProgress, Reading};
+use super::file::{self, JournalPlan, OpenedJournal};
+use super::held::{LogProgress, RunReadGuard};
 use super::queue::WriteQueue;
 use super::reader::LocatedRun;
 use super::shared::JournalStats;
@@ -80,18 +80,18 @@ pub(crate) struct Journal<D: Disk> {
     /// Held by the task that submits this shard's runs.
     pub(super) gate: Rc<Gate>,
     /// The counter fields of the statistics, and whether this shard has seen a failure.
-    pub(super) done: RefCell<JournalStats>,
+    pub(super) counters: RefCell<JournalStats>,
 }
 
 impl Core {
     /// Resumes from the recovered state, with a start epoch that is later than the recovered one
     /// and at least `epoch`.
     fn new<D: Disk>(
-        opened: Opened<D>,
+        opened: OpenedJournal<D>,
         epoch: u32,
         shards: u32,
     ) -> (D::File, Arc<Self>, JournalReport) {
-        let Opened {
+        let OpenedJournal {
             file,
             label,
             recovered,
@@ -170,16 +170,25 @@ impl<D: Disk> Journal<D> {
             staged: RefCell::default(),
             settled: Rc::default(),
             gate: Rc::default(),
-            done: RefCell::default(),
+            counters: RefCell::default(),
         }
     }
 
     /// Records that the log `id` is open in `generation`, with everything below `in_log` in its
     /// files.
-    pub(crate) fn opened(&self, id: LogId, generation: u32, in_log: Offset) -> Arc<LogProgress> {
-        let mark = self.core.queue().pending.opened(id, generation, in_log);
-        self.logs.borrow_mut().insert(id, Arc::clone(&mark));
-        mark
+    pub(crate) fn mark_opened(
+        &self,
+        id: LogId,
+        generation: u32,
+        in_log: Offset,
+    ) -> Arc<LogProgress> {
+        let progress = self
+            .core
+            .queue()
+            .pending
+            .mark_opened(id, generation, in_log);
+        self.logs.borrow_mut().insert(id, Arc::clone(&progress));
+        progress
     }
 
     /// Whether the log was opened before in this broker run. If so, a failed write may have left
@@ -193,29 +202,31 @@ impl<D: Disk> Journal<D> {
 
     /// Waits until no unfinished write contains runs of the log `id`, and prevents its runs from
     /// being moved until the guard is dropped.
-    pub(crate) async fn lock_for_read(&self, id: LogId) -> Reading {
-        let reading = self.core.queue().pending.lock_for_read(id);
+    pub(crate) async fn lock_for_read(&self, id: LogId) -> RunReadGuard {
+        let guard = self.core.queue().pending.lock_for_read(id);
         while self.submitted.borrow().iter().any(|it| it.run.log == id) {
             self.settled.changed().await;
         }
         loop {
             let progress = self.core.commit.progress();
-            if progress.has_failed || !self.core.queue().carried.contains(&id) {
-                return reading;
+            if progress.has_failed || !self.core.queue().relocating_logs.contains(&id) {
+                return guard;
             }
             across(self.core.commit.wait(progress, progress.durable + 1)).await;
         }
     }
 
     /// Whether the log has needed runs from any generation.
-    pub(crate) fn has(&self, id: LogId) -> bool {
-        self.core.queue().pending.has(id)
+    pub(crate) fn has_needed_runs(&self, id: LogId) -> bool {
+        self.core.queue().pending.has_needed_runs(id)
     }
 
     /// Returns this shard's logs that have needed runs.
     pub(super) fn logs(&self) -> Vec<LogId> {
         let logs = self.logs.borrow();
-        let pending = logs.iter().filter(|(_, mark)| mark.held_bytes() > 0);
+        let pending = logs
+            .iter()
+            .filter(|(_, progress)| progress.held_bytes() > 0);
         pending.map(|(id, _)| *id).collect()
     }
 
@@ -259,7 +270,7 @@ impl<D: Disk> Journal<D> {
             free_blocks: queue.ring.free_blocks(tail),
             held_bytes,
             has_failed,
-            ..*self.done.borrow()
+            ..*self.counters.borrow()
         }
     }
 
@@ -280,6 +291,6 @@ impl<D: Disk> Journal<D> {
 
     /// Whether this shard has learned that a failed write has disabled the journal.
     pub(crate) fn has_failed(&self) -> bool {
-        self.done.borrow().has_failed
+        self.counters.borrow().has_failed
     }
 }

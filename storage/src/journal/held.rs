@@ -56,7 +56,7 @@ impl LogProgress {
     }
 
     /// Records that the log is closed or no longer accepts writes.
-    pub(crate) fn stuck(&self) {
+    pub(crate) fn mark_stuck(&self) {
         self.is_stuck.store(true, SeqCst);
         self.is_due.store(true, SeqCst);
     }
@@ -98,9 +98,9 @@ impl LogProgress {
 }
 
 /// A guard that prevents a log's runs from being moved while they are read.
-pub(crate) struct Reading(Arc<LogProgress>);
+pub(crate) struct RunReadGuard(Arc<LogProgress>);
 
-impl Drop for Reading {
+impl Drop for RunReadGuard {
     fn drop(&mut self) {
         self.0.readers.fetch_sub(1, SeqCst);
         self.0.is_due.store(true, SeqCst);
@@ -120,7 +120,7 @@ struct PendingWrite {
 impl PendingWrite {
     fn needed(&self) -> impl Iterator<Item = &PendingRun> {
         let runs = self.runs.iter();
-        runs.filter(|(run, mark)| mark.needs(run.run.generation, run.run.next))
+        runs.filter(|(run, progress)| progress.needs(run.run.generation, run.run.next))
     }
 
     /// Returns the blocks required to rewrite the needed runs of this write.
@@ -155,9 +155,9 @@ impl PendingRuns {
         for write in recovered {
             let runs = write.runs.into_iter();
             let runs = runs.map(|run| {
-                let mark = pending.log_progress(run.run.log);
-                mark.add_run(&run);
-                (run, mark)
+                let progress = pending.log_progress(run.run.log);
+                progress.add_run(&run);
+                (run, progress)
             });
             let runs = runs.collect();
             pending.add(write.serial, write.blocks.start, runs);
@@ -166,7 +166,7 @@ impl PendingRuns {
     }
 
     fn log_progress(&mut self, id: LogId) -> Arc<LogProgress> {
-        let mark = self.progress_by_log.entry(id).or_insert_with(|| {
+        let progress = self.progress_by_log.entry(id).or_insert_with(|| {
             Arc::new(LogProgress {
                 generation: AtomicU64::new(UNOPENED),
                 in_log: AtomicU64::new(0),
@@ -176,30 +176,30 @@ impl PendingRuns {
                 is_due: Arc::clone(&self.is_due),
             })
         });
-        Arc::clone(mark)
+        Arc::clone(progress)
     }
 
     /// Prevents the runs of the log `id` from being moved until the guard is dropped.
-    pub(super) fn lock_for_read(&mut self, id: LogId) -> Reading {
-        let mark = self.log_progress(id);
-        mark.readers.fetch_add(1, SeqCst);
-        Reading(mark)
+    pub(super) fn lock_for_read(&mut self, id: LogId) -> RunReadGuard {
+        let progress = self.log_progress(id);
+        progress.readers.fetch_add(1, SeqCst);
+        RunReadGuard(progress)
     }
 
     /// Records that the log `id` is open in `generation`, with everything below `in_log` in its
     /// files.
-    pub(super) fn opened(
+    pub(super) fn mark_opened(
         &mut self,
         id: LogId,
         generation: u32,
         in_log: Offset,
     ) -> Arc<LogProgress> {
         self.unopened.remove(&id);
-        let mark = self.log_progress(id);
-        mark.generation.store(generation.into(), SeqCst);
-        mark.mark_flushed(in_log);
-        mark.is_stuck.store(false, SeqCst);
-        mark
+        let progress = self.log_progress(id);
+        progress.generation.store(generation.into(), SeqCst);
+        progress.mark_flushed(in_log);
+        progress.is_stuck.store(false, SeqCst);
+        progress
     }
 
     /// Returns the progress of the known logs that `owns` selects.
@@ -208,21 +208,23 @@ impl PendingRuns {
         owns: impl Fn(LogId) -> bool,
     ) -> BTreeMap<LogId, Arc<LogProgress>> {
         let owned = self.progress_by_log.iter().filter(|(id, _)| owns(**id));
-        owned.map(|(id, mark)| (*id, Arc::clone(mark))).collect()
+        owned
+            .map(|(id, progress)| (*id, Arc::clone(progress)))
+            .collect()
     }
 
     /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(super) fn forget(&mut self, id: LogId) {
         self.unopened.remove(&id);
-        if let Some(mark) = self.progress_by_log.remove(&id) {
-            mark.generation.store(0, SeqCst);
+        if let Some(progress) = self.progress_by_log.remove(&id) {
+            progress.generation.store(0, SeqCst);
         }
     }
 
     /// Records a durable write.
     pub(super) fn add(&mut self, serial: u64, block: u32, runs: Vec<PendingRun>) {
-        for (index, (located_run, mark)) in runs.iter().enumerate() {
-            if !mark.was_opened() {
+        for (index, (located_run, progress)) in runs.iter().enumerate() {
+            if !progress.was_opened() {
                 let positions = self.unopened.entry(located_run.run.log).or_default();
                 positions.insert((serial, index));
             }
@@ -283,8 +285,11 @@ impl PendingRuns {
         let is_stuck = |write: &&PendingWrite| {
             let is_read = write
                 .needed()
-                .any(|(_, mark)| mark.readers.load(SeqCst) > 0);
-            !is_read && write.needed().any(|(_, mark)| mark.is_stuck.load(SeqCst))
+                .any(|(_, progress)| progress.readers.load(SeqCst) > 0);
+            !is_read
+                && write
+                    .needed()
+                    .any(|(_, progress)| progress.is_stuck.load(SeqCst))
         };
         let write = self.in_chunk(shape, chunk).find(is_stuck)?;
         Some((write.serial, write.needed().cloned().collect()))
@@ -292,8 +297,11 @@ impl PendingRuns {
 
     /// Returns the blocks required to rewrite all writes that have a stuck run.
     pub(super) fn stuck_blocks(&self) -> u32 {
-        let is_stuck =
-            |write: &&PendingWrite| write.needed().any(|(_, mark)| mark.is_stuck.load(SeqCst));
+        let is_stuck = |write: &&PendingWrite| {
+            write
+                .needed()
+                .any(|(_, progress)| progress.is_stuck.load(SeqCst))
+        };
         self.writes
             .iter()
             .filter(is_stuck)
@@ -302,7 +310,7 @@ impl PendingRuns {
     }
 
     /// Records that the needed runs of the write `serial` were moved to another write.
-    pub(super) fn moved(&mut self, serial: u64) {
+    pub(super) fn mark_relocated(&mut self, serial: u64) {
         let Some(at) = self.index_of(serial) else {
             return;
         };
@@ -336,19 +344,21 @@ impl PendingRuns {
         let Some(chunk) = needed.peek().map(|(block, _)| shape.chunk_of(*block)) else {
             return Vec::new();
         };
-        let of_chunk = needed.take_while(|(block, _)| shape.chunk_of(*block) == chunk);
-        distinct(of_chunk.map(|(_, run)| run.run.log), count)
+        let chunk_runs = needed.take_while(|(block, _)| shape.chunk_of(*block) == chunk);
+        distinct(chunk_runs.map(|(_, run)| run.run.log), count)
     }
 
     /// Whether the log has needed runs from any generation.
-    pub(super) fn has(&self, id: LogId) -> bool {
+    pub(super) fn has_needed_runs(&self, id: LogId) -> bool {
         self.last_generation(id).is_some()
     }
 
     /// Returns the highest generation among a log's needed runs.
     pub(super) fn last_generation(&self, id: LogId) -> Option<u32> {
         self.candidates(id)
-            .filter(|(it, mark)| it.run.log == id && mark.needs(it.run.generation, it.run.next))
+            .filter(|(it, progress)| {
+                it.run.log == id && progress.needs(it.run.generation, it.run.next)
+            })
             .map(|(it, _)| it.run.generation)
             .max()
     }
@@ -356,15 +366,15 @@ impl PendingRuns {
     /// Returns the runs of a log in `generation`, sorted by offset.
     pub(super) fn runs_of(&self, id: LogId, generation: u32) -> Vec<LocatedRun> {
         let runs = self.candidates(id).map(|(run, _)| run);
-        let of_it = runs.filter(|run| run.run.log == id && run.run.generation == generation);
-        let mut runs: Vec<LocatedRun> = of_it.cloned().collect();
+        let matching = runs.filter(|run| run.run.log == id && run.run.generation == generation);
+        let mut runs: Vec<LocatedRun> = matching.cloned().collect();
         runs.sort_by_key(|run| run.run.base);
         runs
     }
 }
 
-/// Keeps only the last copy of each run. A carried run exists twice until a later write advances
-/// the tail, and the space reserved for carrying it is already used.
+/// Keeps only the last copy of each run. A relocated run exists twice until a later write advances
+/// the tail, and the space reserved for relocating it is already used.
 fn drop_duplicate_runs(writes: &mut [RecoveredWrite]) {
     let mut later_runs = BTreeSet::new();
     for write in writes.iter_mut().rev() {
@@ -423,14 +433,14 @@ mod tests {
         let mut pending = recovered();
         let mut relocated = pending.writes[0].runs.clone();
         relocated.reverse();
-        pending.moved(1);
+        pending.mark_relocated(1);
         pending.add(WRITES + 1, 3, relocated);
         for id in (0..LOGS).map(log) {
             assert_eq!(pending.candidates(id).count() as u64, WRITES);
             assert_eq!(pending.last_generation(id), Some(1));
             let indexed = pending.runs_of(id, 1);
             assert!(indexed.iter().map(|it| it.run.base.0).eq(1..=WRITES));
-            pending.opened(id, 1, Offset::ZERO);
+            pending.mark_opened(id, 1, Offset::ZERO);
             assert_eq!(pending.runs_of(id, 1), indexed);
         }
         assert!(pending.unopened.is_empty());

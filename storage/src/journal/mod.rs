@@ -43,7 +43,7 @@ pub(crate) use handle::Journal;
 pub use handle::{JournalReport, SharedJournal};
 pub(crate) use held::LogProgress;
 use reader::{Blocks, RecoveredJournal};
-pub use shared::{JournalDrained, JournalStats};
+pub use shared::{JournalDrainReport, JournalStats};
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -54,7 +54,7 @@ use std::task::{Context, Poll, Waker};
 struct Image<'a> {
     file: &'a [u8],
     /// The number of blocks read so far.
-    read: Cell<usize>,
+    blocks_read: Cell<usize>,
 }
 
 impl Blocks for Image<'_> {
@@ -62,7 +62,7 @@ impl Blocks for Image<'_> {
 
     async fn read(&self, blocks: Range<u32>) -> Result<Vec<u8>, Infallible> {
         let at = |block: u32| (block as usize * BLOCK_LEN).min(self.file.len());
-        self.read.set(self.read.get() + blocks.len());
+        self.blocks_read.set(self.blocks_read.get() + blocks.len());
         Ok(self.file[at(blocks.start)..at(blocks.end)].to_vec())
     }
 }
@@ -77,11 +77,11 @@ fn read_counting(file: &[u8]) -> Option<(Label, RecoveredJournal, usize)> {
     let label = Label::decode(&file[..file.len().min(LABEL_BLOCKS as usize * BLOCK_LEN)]).ok()?;
     let image = Image {
         file,
-        read: Cell::new(0),
+        blocks_read: Cell::new(0),
     };
     let reading = pin!(reader::read(&image, label.shape, label.seed()));
     match reading.poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(Ok(recovered)) => Some((label, recovered, image.read.get())),
+        Poll::Ready(Ok(recovered)) => Some((label, recovered, image.blocks_read.get())),
         Poll::Pending => unreachable!("in-memory reads never wait"),
     }
 }

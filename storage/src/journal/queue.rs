@@ -7,7 +7,7 @@
 use super::codec::{HEADER_LEN, Shape};
 use super::held::{PendingRun, PendingRuns};
 use super::reader::RecoveredJournal;
-use super::ring::{Next, Ring};
+use super::ring::{NextWrite, Ring};
 use crate::disk::BLOCK_LEN;
 use crate::planted::{Planted, is_planted};
 use millrace_model::LogId;
@@ -36,10 +36,10 @@ pub(super) struct WriteQueue {
     pub(super) ring: Ring,
     /// The runs of durable writes.
     pub(super) pending: PendingRuns,
-    /// Whether the writer is carrying runs or closing the journal, so that nothing can be queued.
+    /// Whether the writer is relocating runs or closing the journal, so that nothing can be queued.
     pub(super) is_suspended: bool,
-    /// The logs whose runs are being carried.
-    pub(super) carried: Vec<LogId>,
+    /// The logs whose runs are being relocated.
+    pub(super) relocating_logs: Vec<LogId>,
     /// The writes that accept no more runs. The first may be in flight.
     closed: VecDeque<QueuedWrite>,
     open: Option<QueuedWrite>,
@@ -81,7 +81,7 @@ impl WriteQueue {
             ring: Ring::new(shape, &recovered),
             pending: PendingRuns::new(recovered.writes),
             is_suspended: false,
-            carried: Vec::new(),
+            relocating_logs: Vec::new(),
             closed: VecDeque::new(),
             open: None,
             spare: Vec::new(),
@@ -230,12 +230,12 @@ impl WriteQueue {
         }
         let tail = self.tail();
         let position = match self.ring.next(min, tail) {
-            Next::Runs { block, capacity } => {
+            NextWrite::Runs { block, capacity } => {
                 let capacity = capacity.saturating_sub(self.reserved(block));
                 (capacity >= min).then_some((block, capacity.min(self.max_write_blocks)))
             }
-            Next::TailUpdate { block } => Some((block, 0)),
-            Next::Full => None,
+            NextWrite::TailUpdate { block } => Some((block, 0)),
+            NextWrite::Full => None,
         };
         position.ok_or(match self.pending.is_due() {
             true => NoSpace::NotYet,
@@ -243,10 +243,10 @@ impl WriteQueue {
         })
     }
 
-    /// Returns the blocks that the chunk of `block` reserves for carrying the next chunk's runs.
+    /// Returns the blocks that the chunk of `block` reserves for relocating the next chunk's runs.
     fn reserved(&self, block: u32) -> u32 {
         let shape = self.shape;
-        let next = shape.after(shape.chunk_of(block));
+        let next = shape.next_chunk(shape.chunk_of(block));
         let queued = self
             .closed
             .iter()

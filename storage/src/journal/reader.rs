@@ -140,7 +140,7 @@ pub(crate) async fn read<B: Blocks>(
             // If a torn write starts the next chunk, the next write must overwrite it. Otherwise
             // its header would still appear to be the newest.
             let next =
-                shape.first_of(shape.after(shape.chunk_of(recovered.head.saturating_sub(1))));
+                shape.first_of(shape.next_chunk(shape.chunk_of(recovered.head.saturating_sub(1))));
             let is_torn =
                 |head: &Header| head.block == next && head.write.serial == recovered.serial;
             if heads.iter().any(is_torn) {
@@ -194,7 +194,7 @@ impl<B: Blocks> Reader<'_, B> {
             true => self.header(recovered.head).await?,
             false => None,
         };
-        let start = self.shape.first_of(self.shape.after(last));
+        let start = self.shape.first_of(self.shape.next_chunk(last));
         let at_start = heads.iter().find(|head| head.block == start).copied();
         let mut next: Option<(u32, RecoveredWrite)> = None;
         for header in adjacent.into_iter().chain(at_start) {
@@ -222,7 +222,7 @@ impl<B: Blocks> Reader<'_, B> {
         let Some(end) = block.checked_add(write.blocks()) else {
             return Ok(None);
         };
-        let bytes = self.from(block).await?;
+        let bytes = self.bytes_from(block).await?;
         let Ok(runs) = write.runs(bytes, seed) else {
             return Ok(None);
         };
@@ -246,7 +246,7 @@ impl<B: Blocks> Reader<'_, B> {
         heads: &[Header],
     ) -> Result<Option<Header>, B::Error> {
         let last = self.shape.chunk_of(recovered.head.saturating_sub(1));
-        let next = self.shape.after(last);
+        let next = self.shape.next_chunk(last);
         let mut candidates: Vec<Header> = heads.to_vec();
         for blocks in [
             recovered.head..self.shape.end_of(last),
@@ -264,12 +264,12 @@ impl<B: Blocks> Reader<'_, B> {
 
     async fn header(&mut self, block: u32) -> Result<Option<Header>, B::Error> {
         let (shape, seed) = (self.shape, self.seed);
-        let bytes = self.from(block).await?;
+        let bytes = self.bytes_from(block).await?;
         Ok(Header::parse(bytes, block, shape, seed))
     }
 
     /// Returns the bytes from `block` to the end of its chunk.
-    async fn from(&mut self, block: u32) -> Result<&[u8], B::Error> {
+    async fn bytes_from(&mut self, block: u32) -> Result<&[u8], B::Error> {
         let chunk = self.shape.chunk_of(block);
         let start = chunk * self.shape.chunk_blocks;
         if self

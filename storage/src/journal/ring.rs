@@ -13,7 +13,7 @@ use crate::planted::checks_invariants;
 
 /// The next possible journal write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum NextWrite {
     /// A write with runs can start at `block` and use up to `capacity` blocks.
     Runs { block: u32, capacity: u32 },
     /// A write without runs must first record the tail at `block`.
@@ -59,7 +59,7 @@ impl Ring {
 
     /// Places a write of at least `min` blocks, which must fit in a chunk. `tail` is the serial
     /// of the oldest needed write.
-    pub(crate) fn next(&self, min: u32, tail: u64) -> Next {
+    pub(crate) fn next(&self, min: u32, tail: u64) -> NextWrite {
         // Otherwise a chunk would be skipped, and a torn write in it would prevent recovery from
         // following the chain.
         assert!(
@@ -69,50 +69,52 @@ impl Ring {
         let chunk = self.shape.chunk_of(self.head.saturating_sub(1));
         let runs_end = self.shape.runs_end(chunk);
         if self.head + min <= runs_end {
-            return Next::Runs {
+            return NextWrite::Runs {
                 block: self.head,
                 capacity: runs_end - self.head,
             };
         }
-        let next = self.shape.after(chunk);
+        let next = self.shape.next_chunk(chunk);
         let last = self.last[next as usize];
         let block = self.shape.first_of(next);
         let capacity = self.shape.max_blocks();
         match (last < self.recorded_tail, last < tail) {
-            (true, _) => Next::Runs { block, capacity },
+            (true, _) => NextWrite::Runs { block, capacity },
             (false, true) if self.head < self.shape.end_of(chunk) => {
-                Next::TailUpdate { block: self.head }
+                NextWrite::TailUpdate { block: self.head }
             }
-            _ => Next::Full,
+            _ => NextWrite::Full,
         }
     }
 
     /// Places the write that marks the journal as empty, when no runs are needed. It goes at the
     /// start of a chunk, where a reader looks first. A write that records the tail may be required
     /// before it.
-    pub(crate) fn closing_block(&self) -> Next {
+    pub(crate) fn closing_block(&self) -> NextWrite {
         let first = self.shape.first_of(0);
         if self.head == first {
-            return Next::Runs {
+            return NextWrite::Runs {
                 block: first,
                 capacity: 0,
             };
         }
         let chunk = self.shape.chunk_of(self.head - 1);
-        let next = self.shape.after(chunk);
+        let next = self.shape.next_chunk(chunk);
         match self.last[next as usize] < self.recorded_tail {
-            true => Next::Runs {
+            true => NextWrite::Runs {
                 block: self.shape.first_of(next),
                 capacity: 0,
             },
-            false if self.head < self.shape.end_of(chunk) => Next::TailUpdate { block: self.head },
-            false => Next::Full,
+            false if self.head < self.shape.end_of(chunk) => {
+                NextWrite::TailUpdate { block: self.head }
+            }
+            false => NextWrite::Full,
         }
     }
 
     /// Records that a durable write at `block` marks the journal as empty. The next write reuses
     /// its position and serial.
-    pub(crate) fn closed(&mut self, block: u32) {
+    pub(crate) fn record_closing_write(&mut self, block: u32) {
         self.head = block;
         self.recorded_tail = self.serial;
         if checks_invariants() {

@@ -36,12 +36,12 @@ pub struct JournalStats {
 
 /// The result of [`Storage::drain_journal`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct JournalDrained {
+pub struct JournalDrainReport {
     /// The number of logs whose journal records are now in their own files. A log with missing
     /// records before them is damaged at that point from now on.
     pub logs: usize,
     /// Logs without a directory. They were deleted, so their records are dropped.
-    pub gone: Vec<LogId>,
+    pub deleted: Vec<LogId>,
     /// Logs whose own files are damaged, so that nothing can be appended. The journal keeps their
     /// records, which become void if the damage is repaired without it.
     pub damaged: Vec<LogId>,
@@ -126,7 +126,7 @@ impl<D: Disk> Storage<D> {
     pub fn journal_written_bytes(&self) -> u64 {
         self.shared
             .journal()
-            .map_or(0, |journal| journal.done.borrow().written_bytes)
+            .map_or(0, |journal| journal.counters.borrow().written_bytes)
     }
 
     /// Returns the blocks required to rewrite all needed runs. Runs of broken or closed logs are
@@ -174,36 +174,36 @@ impl<D: Disk> Storage<D> {
         &self,
         name: u32,
         now: Timestamp,
-    ) -> Result<JournalDrained, ChangeError> {
+    ) -> Result<JournalDrainReport, ChangeError> {
         let shared = &self.shared;
         let temporary = Shared::new(shared.disk.clone(), shared.root.clone(), shared.limits);
         let Some((journal, report)) = Journal::open_existing(&temporary, name).await? else {
-            return Ok(JournalDrained::default());
+            return Ok(JournalDrainReport::default());
         };
         let (temporary, journal) = (Rc::new(temporary), Rc::new(journal));
         temporary.set_journal(Rc::clone(&journal));
-        let mut done = JournalDrained {
+        let mut drain_report = JournalDrainReport {
             is_damaged: report.is_damaged,
-            ..JournalDrained::default()
+            ..JournalDrainReport::default()
         };
         for id in journal.logs() {
-            match destage_log(&temporary, id, now).await? {
-                DrainOutcome::Complete => done.logs += 1,
+            match drain_log(&temporary, id, now).await? {
+                DrainOutcome::Complete => drain_report.logs += 1,
                 DrainOutcome::Gap => {
                     journal.forget(id);
-                    done.logs += 1;
+                    drain_report.logs += 1;
                 }
                 DrainOutcome::Deleted => {
                     journal.forget(id);
-                    done.gone.push(id);
+                    drain_report.deleted.push(id);
                 }
-                DrainOutcome::Damaged => done.damaged.push(id),
+                DrainOutcome::Damaged => drain_report.damaged.push(id),
             }
         }
-        if done.damaged.is_empty() {
+        if drain_report.damaged.is_empty() {
             journal.close(&temporary, now).await?;
         }
-        Ok(done)
+        Ok(drain_report)
     }
 
     /// Removes the [drained](Storage::drain_journal) journal `name`, if it exists.
@@ -225,7 +225,7 @@ enum DrainOutcome {
 }
 
 /// Moves the journal's runs for the log `id` into its files.
-async fn destage_log<D: Disk>(
+async fn drain_log<D: Disk>(
     storage: &Rc<Shared<D>>,
     id: LogId,
     now: Timestamp,

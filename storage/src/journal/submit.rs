@@ -44,7 +44,9 @@ impl StagedRuns {
         write.len += self.bytes.len();
         let runs = self.runs.iter();
         write.runs.extend(
-            runs.map(|(run, mark, frames)| (placement.locate(*run, frames), Arc::clone(mark))),
+            runs.map(|(run, progress, frames)| {
+                (placement.locate(*run, frames), Arc::clone(progress))
+            }),
         );
         placement
     }
@@ -136,14 +138,14 @@ impl<D: Disk> Journal<D> {
         while let Some((log, _)) = self.nth_waiting(runs.len()) {
             let start = bytes.len() + HEADER_LEN;
             bytes.resize(start, 0);
-            let (run, mark) = log.copy_for_journal(bytes);
+            let (run, progress) = log.copy_for_journal(bytes);
             let end = bytes.len();
             if end > available {
                 bytes.truncate(start - HEADER_LEN);
                 break;
             }
             bytes[start - HEADER_LEN..start].copy_from_slice(&run.encode(end - start));
-            runs.push((run, mark, start..end));
+            runs.push((run, progress, start..end));
         }
         !runs.is_empty()
     }
@@ -153,13 +155,13 @@ impl<D: Disk> Journal<D> {
         let runs = &mut self.staged.borrow_mut().runs;
         let (count, start) = (runs.len(), placement.start);
         self.has_rejected.set(false);
-        for (run, mark, frames) in runs.drain(..) {
+        for (run, progress, frames) in runs.drain(..) {
             let first = self.waiting.borrow_mut().pop_front();
             let log = first.and_then(|it| it.upgrade()).map(Log::from_shared);
             let log = log.expect("the staged logs are the first that wait");
             log.mark_journaled();
             log.set_queued(false);
-            mark.add_run(&placement.locate(run, &frames));
+            progress.add_run(&placement.locate(run, &frames));
             self.submitted.borrow_mut().push_back(SubmittedRun {
                 log: log.downgrade(),
                 run,
@@ -186,7 +188,7 @@ impl<D: Disk> Journal<D> {
             let share = (disk.memory_of(page) * frames.len()).div_ceil(total_len);
             log.on_run_submitted(run, page, frames.start - start..frames.end - start, share);
             if is_planted(Planted::JournalNotAwaited) {
-                log.journaled(run);
+                log.on_run_durable(run);
             }
         }
     }
@@ -195,7 +197,7 @@ impl<D: Disk> Journal<D> {
     /// frames themselves, because the failed write may be complete on disk.
     pub(super) fn settle(&self) {
         let progress = self.core.commit.progress();
-        self.done.borrow_mut().has_failed = progress.has_failed;
+        self.counters.borrow_mut().has_failed = progress.has_failed;
         let mut submitted = self.submitted.borrow_mut();
         let ended =
             submitted.partition_point(|it| progress.has_failed || it.serial <= progress.durable);
@@ -204,9 +206,9 @@ impl<D: Disk> Journal<D> {
         } in submitted.drain(..ended)
         {
             let is_durable = serial <= progress.durable;
-            self.done.borrow_mut().runs += u64::from(is_durable);
+            self.counters.borrow_mut().runs += u64::from(is_durable);
             match log.upgrade().map(Log::from_shared) {
-                Some(log) if is_durable => log.journaled(&run),
+                Some(log) if is_durable => log.on_run_durable(&run),
                 Some(log) => log.notify(),
                 None => {}
             }

@@ -2,7 +2,7 @@
 
 use super::codec::{HEADER_LEN, JournalRun, JournalWrite, LABEL_BLOCKS, Label, Shape};
 use super::reader::{RecoveredJournal, RecoveredWrite};
-use super::ring::{Next, Ring};
+use super::ring::{NextWrite, Ring};
 use super::{fuzz, read_counting, read_image};
 use crate::disk::{BLOCK_LEN, SECTOR_LEN};
 use millrace_model::{LogId, Offset, PartitionId, Timestamp, TopicId};
@@ -83,9 +83,9 @@ impl Model {
     fn close(&mut self, torn: bool) {
         let serial = self.ring.serial();
         let (block, is_closing) = match self.ring.closing_block() {
-            Next::Runs { block, .. } => (block, true),
-            Next::TailUpdate { block } => (block, false),
-            Next::Full => panic!("a closing block always fits"),
+            NextWrite::Runs { block, .. } => (block, true),
+            NextWrite::TailUpdate { block } => (block, false),
+            NextWrite::Full => panic!("a closing block always fits"),
         };
         let header = JournalWrite {
             is_closing,
@@ -95,8 +95,8 @@ impl Model {
         bytes.resize(BLOCK_LEN, 0);
         self.put(block as usize * BLOCK_LEN, &bytes, torn);
         match (torn, is_closing) {
-            (true, _) => self.start(),
-            (false, true) => self.ring.closed(block),
+            (true, _) => self.restart(),
+            (false, true) => self.ring.record_closing_write(block),
             (false, false) => {
                 self.ring.record_write(block, 1, serial);
                 self.close(false);
@@ -105,7 +105,7 @@ impl Model {
     }
 
     /// Restarts the broker.
-    fn start(&mut self) {
+    fn restart(&mut self) {
         self.ring = Ring::new(self.label.shape, &self.recover_and_check());
         self.epoch += 1;
     }
@@ -127,9 +127,9 @@ impl Model {
             .ring
             .next(min, oldest.map_or(serial, |(serial, _)| serial))
         {
-            Next::Runs { block, capacity } => (block, capacity),
-            Next::TailUpdate { block } => (block, 0),
-            Next::Full => return self.needed.clear(),
+            NextWrite::Runs { block, capacity } => (block, capacity),
+            NextWrite::TailUpdate { block } => (block, 0),
+            NextWrite::Full => return self.needed.clear(),
         };
         let tail = oldest.unwrap_or((serial, block));
         let mut bytes = self.write(capacity, tail);
@@ -154,7 +154,7 @@ impl Model {
             false => {
                 self.ring.record_write(block, blocks, tail.0);
             }
-            true => self.start(),
+            true => self.restart(),
         }
     }
 
@@ -255,7 +255,7 @@ fn many_small_writes_are_found_by_reading_the_file_about_once() {
     model.file.resize(shape.bytes() as usize, 0);
     model.ring = Ring::new(shape, &model.recover_and_check());
     for _ in 0..WRITES {
-        let Next::Runs { block, .. } = model.ring.next(1, 1) else {
+        let NextWrite::Runs { block, .. } = model.ring.next(1, 1) else {
             panic!("half of the journal is free");
         };
         let bytes = model.write(1, (1, LABEL_BLOCKS));

@@ -8,7 +8,7 @@ use super::commit::{Progress, Turn};
 use super::file::position;
 use super::handle::Journal;
 use super::queue::QueuedWrite;
-use super::ring::Next;
+use super::ring::NextWrite;
 use super::submit::Placement;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::storage::Shared;
@@ -82,7 +82,7 @@ impl<D: Disk> Journal<D> {
                 wake_batch(|| turn.mark_durable(serial));
                 self.settle();
             } else if let Some(min) = self.first_waiting() {
-                // Carry runs for at most one lap.
+                // Relocate runs for at most one lap.
                 relocated += 1;
                 if relocated > self.core.label.shape.chunks {
                     self.core.queue().pending.set_due(false);
@@ -159,9 +159,9 @@ impl<D: Disk> Journal<D> {
     /// Performs and counts a write.
     pub(super) async fn write_page(&self, page: &D::Page, block: u32) -> Result<(), DiskError> {
         self.file.write_at(page, position(block)).await?;
-        let mut done = self.done.borrow_mut();
-        done.writes += 1;
-        done.written_bytes += page.as_ref().len() as u64;
+        let mut counters = self.counters.borrow_mut();
+        counters.writes += 1;
+        counters.written_bytes += page.as_ref().len() as u64;
         Ok(())
     }
 
@@ -197,9 +197,9 @@ impl<D: Disk> Journal<D> {
                 (queue.ring.serial(), queue.ring.closing_block())
             };
             let (block, is_closing) = match position {
-                Next::Runs { block, .. } => (block, true),
-                Next::TailUpdate { block } => (block, false),
-                Next::Full => return Ok(false),
+                NextWrite::Runs { block, .. } => (block, true),
+                NextWrite::TailUpdate { block } => (block, false),
+                NextWrite::Full => return Ok(false),
             };
             let header = JournalWrite {
                 is_closing,
@@ -208,7 +208,7 @@ impl<D: Disk> Journal<D> {
             let page = storage.page_of(&header.encode_empty(self.core.label.seed()));
             self.write_page(&page, block).await?;
             if is_closing {
-                self.core.queue().ring.closed(block);
+                self.core.queue().ring.record_closing_write(block);
                 return Ok(true);
             }
             self.core.queue().advance(block, 1, serial);

@@ -13,7 +13,7 @@ use std::ops::Range;
 const MEASURED_PAGES: usize = 16;
 
 /// The most that a block holds besides its last frame: earlier frames, a write header and padding.
-const BESIDES_LAST_FRAME: usize = BLOCK_SPACING + 2 * BLOCK_LEN;
+const MAX_LEN_WITHOUT_LAST_FRAME: usize = BLOCK_SPACING + 2 * BLOCK_LEN;
 
 /// The frames that a reader has yet to read. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl<D: Disk> Log<D> {
             if let Some(block) = block {
                 backlog.min_read = self.min_frame_len(&block, rest.start);
                 if backlog.needs_device {
-                    let last_frame = block.len().saturating_sub(BESIDES_LAST_FRAME);
+                    let last_frame = block.len().saturating_sub(MAX_LEN_WITHOUT_LAST_FRAME);
                     backlog.min_read = backlog.min_read.max(last_frame);
                 }
             }

@@ -81,9 +81,9 @@ impl<D: Disk> Log<D> {
 
 impl<D: Disk> State<D> {
     /// Whether `flush.ms` is about to expire for a frame that was accepted at this time.
-    pub(super) fn is_nearly_due(&self, accepted: Timestamp) -> bool {
+    pub(super) fn is_nearly_due(&self, accepted_at: Timestamp) -> bool {
         let flush_ms = self.settings.flush_ms;
-        self.age_ms(accepted) >= flush_ms - flush_ms / EARLY_FLUSH_DIVISOR
+        self.age_ms(accepted_at) >= flush_ms - flush_ms / EARLY_FLUSH_DIVISOR
     }
 
     pub(super) fn age_ms(&self, since: Timestamp) -> u64 {

@@ -11,8 +11,8 @@ use super::state::State;
 use super::walk::SegmentCursor;
 use crate::ReadError;
 use crate::compaction::{
-    Aborted, Compacted, Due, FrameCleaner, KeyMapBuilder, NewestBatches, NewestOffsets,
-    OpenTransactions, RecordFilter, Scope, next_check, scope,
+    AbortedTransactions, CompactionResult, CompactionUrgency, FrameCleaner, KeyMap, KeyMapBuilder,
+    LatestBatches, OpenTransactions, RecordFilter, Scope, next_check, scope,
 };
 use crate::disk::{Disk, DiskError, File};
 use crate::footer::Footer;
@@ -52,8 +52,8 @@ pub(super) struct PassState {
     pub(super) covered_to: Offset,
     /// See [`RecordFilter::tombstones_from`].
     pub(super) tombstones_from: Offset,
-    pub(super) batches: NewestBatches,
-    pub(super) aborted: Arc<Aborted>,
+    pub(super) batches: LatestBatches,
+    pub(super) aborted: Arc<AbortedTransactions>,
 }
 
 /// A frame processor that can be moved to another thread for individual frames.
@@ -80,13 +80,13 @@ impl<T> FrameProcessor<T> {
 impl<D: Disk> Log<D> {
     /// Returns the urgency of compacting now, or `None` if no compaction is due. This is cheap.
     #[must_use]
-    pub fn compaction_due(&self, now: Timestamp) -> Option<Due> {
+    pub fn compaction_due(&self, now: Timestamp) -> Option<CompactionUrgency> {
         let mut state = self.shared.state.borrow_mut();
         if !state.settings.cleanup_policy.compacts() || self.may_compact(&state).is_err() {
             return None;
         }
         let scope = scope_of(&mut state, now)?;
-        scope.is_due(&state.settings).then_some(scope.due)
+        scope.is_due(&state.settings).then_some(scope.urgency)
     }
 
     /// Runs one compaction pass. It builds a key map for as much of the dirty part as fits in
@@ -99,21 +99,25 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// [`DiskError`]; the log remains valid and may be partly compacted.
-    pub async fn compact(&self, now: Timestamp, memory: usize) -> Result<Compacted, DiskError> {
+    pub async fn compact(
+        &self,
+        now: Timestamp,
+        memory: usize,
+    ) -> Result<CompactionResult, DiskError> {
         let _guard = self.shared.compaction_gate.enter().await;
-        let mut done = Compacted::default();
-        match self.run_pass(now, memory, &mut done).await {
+        let mut result = CompactionResult::default();
+        match self.run_pass(now, memory, &mut result).await {
             Err(EarlyExit::Disk(error)) => return Err(error),
             Err(EarlyExit::Corrupt(base, position, reason)) => {
                 let (log, path) = (self.name(), self.path(base));
                 if self.mark_suspect(base) {
                     tracing::error!(%log, path = %path.display(), %position, reason, "stored data is damaged; compaction stops at this position");
                 }
-                done.found_corruption = true;
+                result.found_corruption = true;
             }
             Ok(()) | Err(EarlyExit::Interrupted) => {}
         }
-        Ok(done)
+        Ok(result)
     }
 
     /// Aborts any running compaction and prevents new ones, before the log is closed.
@@ -127,18 +131,18 @@ impl<D: Disk> Log<D> {
     /// Aborts any running compaction and blocks new ones while the result is held. Must be acquired
     /// before any other gate.
     pub(super) async fn without_compaction(&self) -> GateGuard {
-        let breaks_off = &self.shared.stop_requests;
-        breaks_off.set(breaks_off.get() + 1);
+        let stop_requests = &self.shared.stop_requests;
+        stop_requests.set(stop_requests.get() + 1);
         let guard = self.shared.compaction_gate.enter().await;
-        breaks_off.set(breaks_off.get() - 1);
+        stop_requests.set(stop_requests.get() - 1);
         guard
     }
 
     /// Returns when to check again whether compaction is due, if nothing else changes.
     pub(super) fn next_compaction_check(&self, state: &State<D>) -> Option<Timestamp> {
         let compacts = state.settings.cleanup_policy.compacts() && !state.is_tiered();
-        let facts = state.segments.iter().map(Segment::compaction_properties);
-        let check = || next_check(facts, &state.settings, state.clock);
+        let properties = state.segments.iter().map(Segment::compaction_properties);
+        let check = || next_check(properties, &state.settings, state.clock);
         compacts.then(check).flatten()
     }
 
@@ -155,7 +159,7 @@ impl<D: Disk> Log<D> {
         &self,
         now: Timestamp,
         memory: usize,
-        done: &mut Compacted,
+        result: &mut CompactionResult,
     ) -> Result<(), EarlyExit> {
         let (scope, segments, now, delete_retention_ms) = {
             let mut state = self.shared.state.borrow_mut();
@@ -169,23 +173,23 @@ impl<D: Disk> Log<D> {
             let segments: Vec<Segment> = segments.collect();
             (scope, segments, now, state.settings.delete_retention_ms)
         };
-        let aborted = Arc::new(self.aborted_in(&segments, done).await?);
-        let newest = self.build_key_map(&scope, &segments, &aborted, memory);
-        let (newest, covered_to) = newest.await?;
+        let aborted = Arc::new(self.aborted_in(&segments, result).await?);
+        let key_map = self.build_key_map(&scope, &segments, &aborted, memory);
+        let (key_map, covered_to) = key_map.await?;
         let covered = segments.partition_point(|segment| segment.base < covered_to);
         let sources = &segments[..covered];
         let last = sources.last().ok_or(EarlyExit::Interrupted)?;
-        let closing = self.read_closing_state(last).await?;
-        let producers = producers::decode(&closing.producers).unwrap_or_default();
+        let end_state = self.read_end_state(last).await?;
+        let producers = producers::decode(&end_state.producers).unwrap_or_default();
         let tombstones_from = self.shared.tombstones_from.get();
         let record_filter = RecordFilter {
-            newest,
+            key_map,
             covered_to,
             tombstones_from,
             now,
             delete_retention_ms,
         };
-        let mut work = PassState {
+        let mut pass = PassState {
             cleaner: FrameProcessor::new(FrameCleaner {
                 record_filter,
                 filter: FrameFilter::default(),
@@ -195,12 +199,14 @@ impl<D: Disk> Log<D> {
             }),
             covered_to,
             tombstones_from,
-            batches: producers.newest_batches().collect(),
+            batches: producers.latest_batches().collect(),
             aborted,
         };
         let mut rewritten = 0;
         while rewritten < sources.len() {
-            rewritten += self.rewrite(&sources[rewritten..], &mut work, done).await?;
+            rewritten += self
+                .rewrite(&sources[rewritten..], &mut pass, result)
+                .await?;
         }
         Ok(())
     }
@@ -209,15 +215,15 @@ impl<D: Disk> Log<D> {
     async fn aborted_in(
         &self,
         segments: &[Segment],
-        done: &mut Compacted,
-    ) -> Result<Aborted, EarlyExit> {
+        result: &mut CompactionResult,
+    ) -> Result<AbortedTransactions, EarlyExit> {
         let start = segments.first().map_or(Offset::ZERO, |first| first.base);
         let end = segments.last().map_or(Offset::ZERO, |last| last.end);
         match self.aborted_transactions(start..end).await {
-            Ok(aborted) => Ok(Aborted::new(aborted)),
+            Ok(aborted) => Ok(AbortedTransactions::new(aborted)),
             Err(ReadError::Disk(error)) => Err(error.into()),
             Err(ReadError::Damaged { .. }) => {
-                done.found_corruption = true;
+                result.found_corruption = true;
                 Err(EarlyExit::Interrupted)
             }
             Err(
@@ -232,11 +238,11 @@ impl<D: Disk> Log<D> {
         &self,
         scope: &Scope,
         segments: &[Segment],
-        aborted: &Arc<Aborted>,
+        aborted: &Arc<AbortedTransactions>,
         memory: usize,
-    ) -> Result<(NewestOffsets, Offset), EarlyExit> {
+    ) -> Result<(KeyMap, Offset), EarlyExit> {
         let mut end = segments.last().map_or(scope.dirty_from, |last| last.end);
-        let mut survey = FrameProcessor::new(KeyMapBuilder::new(
+        let mut builder = FrameProcessor::new(KeyMapBuilder::new(
             scope.dirty_from..end,
             memory,
             Arc::clone(aborted),
@@ -245,7 +251,7 @@ impl<D: Disk> Log<D> {
             let mut cursor = self.segment_cursor(segment).await?;
             while let Some(frame) = cursor.next().await? {
                 if let Some(full_at) = self
-                    .process_frame(&frame, &mut survey, KeyMapBuilder::note)
+                    .process_frame(&frame, &mut builder, KeyMapBuilder::add_frame)
                     .await?
                 {
                     end = full_at;
@@ -253,8 +259,8 @@ impl<D: Disk> Log<D> {
                 }
             }
         }
-        let survey = survey.processor.expect("the processor was returned");
-        Ok((survey.newest, end))
+        let builder = builder.processor.expect("the processor was returned");
+        Ok((builder.key_map, end))
     }
 
     /// Processes a frame, on another thread if that may be slow. Yields periodically and checks
@@ -262,30 +268,33 @@ impl<D: Disk> Log<D> {
     pub(super) async fn process_frame<T: Send + 'static, R: Send + 'static>(
         &self,
         frame: &Frame<'_>,
-        runner: &mut FrameProcessor<T>,
+        frame_processor: &mut FrameProcessor<T>,
         work: fn(&mut T, &Frame<'_>) -> R,
     ) -> Result<R, EarlyExit> {
-        let mut processor = runner.processor.take().expect("the processor was returned");
+        let mut processor = frame_processor
+            .processor
+            .take()
+            .expect("the processor was returned");
         let is_compressed = frame.batch().compression() != Compression::None;
         let result = if is_compressed && frame.len() > MAX_INLINE_COMPRESSED_LEN {
             let (bytes, seed) = (frame.bytes().to_vec(), self.shared.id.checksum_seed());
-            let offloaded = self.shared.storage.disk.apart(move || {
+            let offloaded = self.shared.storage.disk.run_blocking(move || {
                 let frame =
                     Frame::check_stored(&bytes, seed).expect("the data is a copy of a valid frame");
                 let result = work(&mut processor, &frame);
                 (processor, result)
             });
             let (processor, result) = offloaded.await;
-            runner.processor = Some(processor);
+            frame_processor.processor = Some(processor);
             result
         } else {
             let result = work(&mut processor, frame);
-            runner.processor = Some(processor);
+            frame_processor.processor = Some(processor);
             result
         };
-        runner.bytes_since_yield += frame.len();
-        if is_compressed || runner.bytes_since_yield >= BYTES_PER_STEP {
-            runner.bytes_since_yield = 0;
+        frame_processor.bytes_since_yield += frame.len();
+        if is_compressed || frame_processor.bytes_since_yield >= BYTES_PER_STEP {
+            frame_processor.bytes_since_yield = 0;
             yield_now().await;
             self.may_compact(&self.shared.state.borrow())?;
         }
@@ -306,7 +315,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Reads the log's state at the end of a sealed segment from its footer.
-    pub(super) async fn read_closing_state(
+    pub(super) async fn read_end_state(
         &self,
         segment: &Segment,
     ) -> Result<SegmentEndState, EarlyExit> {
@@ -341,6 +350,6 @@ impl<D: Disk> Log<D> {
 /// records may still be aborted.
 fn scope_of<D: Disk>(state: &mut State<D>, now: Timestamp) -> Option<Scope> {
     let stable = state.stable_below(state.compact_below);
-    let facts = state.segments.iter().map(Segment::compaction_properties);
-    scope(facts, &state.settings, state.log_start, stable, now)
+    let properties = state.segments.iter().map(Segment::compaction_properties);
+    scope(properties, &state.settings, state.log_start, stable, now)
 }

@@ -154,7 +154,7 @@ impl<D: Disk> Log<D> {
             start,
             end: scanner.position(),
             next_frame_len: scanner.next_frame_len(&bytes, start),
-            ahead: Cell::default(),
+            reservation: Cell::default(),
             passes: Cell::default(),
         })
     }

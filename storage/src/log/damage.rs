@@ -7,7 +7,7 @@
 //! knows about the other replicas.
 
 use super::Log;
-use super::rebuild::{ReplicaSource, Unavailable};
+use super::rebuild::{MissingFramePolicy, ReplicaSource};
 use super::recover::RepairPlan;
 use crate::disk::Disk;
 use crate::layout::segment_base;
@@ -73,7 +73,7 @@ impl<D: Disk> Log<D> {
         let _guards = (
             self.without_compaction().await,
             self.shared.device_gate.enter().await,
-            self.shared.changes.enter().await,
+            self.shared.changes_gate.enter().await,
         );
         let previously_lost = self.lost();
         let suspects = {
@@ -88,11 +88,11 @@ impl<D: Disk> Log<D> {
         };
         self.begin_repair(|end| end).await?;
         drop(draining);
-        let prealloc_guard = self.shared.ahead.enter().await;
+        let prealloc_guard = self.shared.prealloc_gate.enter().await;
         if let Some(source) = source {
             let mut copied = BTreeMap::new();
             let rebuilt = self
-                .rebuild_segments(source, Unavailable::LeaveGap, &mut copied)
+                .rebuild_segments(source, MissingFramePolicy::LeaveGap, &mut copied)
                 .await;
             if let Err(error) = rebuilt {
                 if !copied.is_empty() {
@@ -147,7 +147,7 @@ impl<D: Disk> Log<D> {
         let _guards = (
             self.without_compaction().await,
             self.shared.device_gate.enter().await,
-            self.shared.changes.enter().await,
+            self.shared.changes_gate.enter().await,
         );
         let Some(to) = self.first_damaged_segment() else {
             return Ok(());
@@ -164,7 +164,7 @@ impl<D: Disk> Log<D> {
             deleted.epochs.truncate_end(to);
         }
         self.begin_repair(|end| to.min(end)).await?;
-        let _unprepared = self.shared.ahead.enter().await;
+        let _prealloc_guard = self.shared.prealloc_gate.enter().await;
         let start_file = {
             let state = self.shared.state.borrow();
             match to > state.local_start() {
@@ -186,11 +186,11 @@ impl<D: Disk> Log<D> {
                 },
             }
         };
-        let cut = match self.intend(&start_file).await {
+        let result = match self.record_intent(&start_file).await {
             Ok(()) => self.rerun_recovery(None).await,
             Err(error) => Err(error),
         };
-        self.end_repair(cut)
+        self.end_repair(result)
     }
 
     /// Marks a segment as damaged. Returns whether it was not marked before.
@@ -240,9 +240,9 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    fn end_repair(&self, done: Result<(), crate::disk::DiskError>) -> Result<(), ChangeError> {
+    fn end_repair(&self, result: Result<(), crate::disk::DiskError>) -> Result<(), ChangeError> {
         self.end_truncation();
-        done.inspect_err(|error| {
+        result.inspect_err(|error| {
             if !error.is_full() {
                 self.fail(&error.to_string());
             }

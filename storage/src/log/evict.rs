@@ -3,10 +3,10 @@
 //! **Invariant:** the local start is durable before a segment is removed, even on a full disk.
 
 use super::maintain::MaintenanceScope;
-use super::{Log, Maintained};
+use super::{Log, MaintenanceReport};
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
 use crate::planted::{Planted, is_planted};
-use crate::retention::{self, Expired};
+use crate::retention::{self, ExpiredSegments};
 use crate::segment::Segment;
 use crate::start_file::{StartFile, StoredTier};
 use crate::{ChangeError, Storage};
@@ -46,7 +46,7 @@ impl<D: Disk> Storage<D> {
 
 impl<D: Disk> Log<D> {
     /// Like [`Log::maintain`], and evicts all uploaded segments regardless of `local.retention.*`.
-    pub async fn evict_uploaded(&self, now: Timestamp) -> Maintained {
+    pub async fn evict_uploaded(&self, now: Timestamp) -> MaintenanceReport {
         self.maintain_with(now, MaintenanceScope::Eviction).await
     }
 
@@ -55,8 +55,8 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`ChangeError`] if the log is read-only or the disk failed.
     pub async fn persist_eviction_hold(&self) -> Result<(), ChangeError> {
-        let _guard = self.shared.changes.enter().await;
-        self.is_read_only()?;
+        let _guard = self.shared.changes_gate.enter().await;
+        self.check_writable()?;
         self.shared
             .storage
             .upgrade_layout(self.holds_evictions())
@@ -65,8 +65,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Returns the segments that a round evicts.
-    pub(super) fn evictable(&self, round: MaintenanceScope) -> Expired {
+    /// Returns the segments that maintenance with this scope evicts.
+    pub(super) fn evictable(&self, scope: MaintenanceScope) -> ExpiredSegments {
         let end = self.evictable_end();
         let state = self.shared.state.borrow();
         let (keep_ms, keep_bytes) = (
@@ -74,7 +74,7 @@ impl<D: Disk> Log<D> {
             state.settings.local_retention_limit_bytes(),
         );
         let mut bytes_left: u64 = state.segments.iter().map(Segment::bytes).sum();
-        let mut expired = Expired::default();
+        let mut expired = ExpiredSegments::default();
         for segment in state.segments.iter().take_while(|it| it.base < end) {
             bytes_left -= segment.bytes();
             let is_due = retention::is_older(
@@ -83,7 +83,7 @@ impl<D: Disk> Log<D> {
                 keep_ms,
             ) || keep_bytes.is_some_and(|keep| bytes_left >= keep);
             if !segment.is_sealed() {
-                expired.seal_last = match round {
+                expired.seal_last = match scope {
                     MaintenanceScope::Due => false,
                     MaintenanceScope::Retention => is_due,
                     MaintenanceScope::Eviction => is_due || segment.bytes() >= SEAL_EARLY_BYTES,
@@ -91,9 +91,9 @@ impl<D: Disk> Log<D> {
                 break;
             }
             let is_stale = segment.end <= state.tiering.head.compacted_to.max(state.local_start());
-            // An early eviction is completed by the round that follows its confirmation.
-            let is_early = round == MaintenanceScope::Eviction
-                || round == MaintenanceScope::Due && segment.end <= state.tiering.due_end;
+            // An early eviction is completed by the maintenance that follows its confirmation.
+            let is_early = scope == MaintenanceScope::Eviction
+                || scope == MaintenanceScope::Due && segment.end <= state.tiering.due_end;
             if segment.end > end || !(is_due || is_stale || is_early) {
                 break;
             }
@@ -119,7 +119,11 @@ impl<D: Disk> Log<D> {
     }
 
     /// Stores the latest head and evicts segments. A failure is retried later.
-    pub(super) async fn maintain_tiers(&self, round: MaintenanceScope, done: &mut Maintained) {
+    pub(super) async fn maintain_tiers(
+        &self,
+        scope: MaintenanceScope,
+        report: &mut MaintenanceReport,
+    ) {
         {
             let mut state = self.shared.state.borrow_mut();
             if state.is_removal_postponed() {
@@ -133,23 +137,23 @@ impl<D: Disk> Log<D> {
                 return;
             }
         }
-        let _guard = self.shared.changes.enter().await;
-        if self.is_read_only().is_err() {
+        let _guard = self.shared.changes_gate.enter().await;
+        if self.check_writable().is_err() {
             return;
         }
         let start = self.tier().start.min(self.retained_from());
         let start = start.min(self.in_log_end()).max(self.log_start());
         let expired_count = {
             let state = self.shared.state.borrow();
-            let facts = state.segments.iter().map(Segment::retention_properties);
-            retention::below_start(facts, start, state.retain_from)
+            let properties = state.segments.iter().map(Segment::retention_properties);
+            retention::below_start(properties, start, state.retain_from)
         };
-        let (count, local_start) = self.take_confirmed(round);
+        let (count, local_start) = self.take_confirmed(scope);
         match self
             .evict(start, local_start, count.max(expired_count))
             .await
         {
-            Ok(evicted) => done.evicted = evicted,
+            Ok(evicted) => report.evicted = evicted,
             Err(error) => {
                 tracing::warn!(log = %self.name(), %error, "could not evict uploaded segments");
                 let mut state = self.shared.state.borrow_mut();
@@ -161,8 +165,8 @@ impl<D: Disk> Log<D> {
 
     /// Uses up the confirmation. Returns how many evictable segments it covers, and the offset below
     /// which the compacted objects replace the local records.
-    fn take_confirmed(&self, round: MaintenanceScope) -> (usize, Offset) {
-        let due = self.evictable(round).segments;
+    fn take_confirmed(&self, scope: MaintenanceScope) -> (usize, Offset) {
+        let due = self.evictable(scope).segments;
         let stale = self.stale_end();
         let state = &mut *self.shared.state.borrow_mut();
         let Some(confirmed) = state.tiering.confirmed_end.as_mut().map(std::mem::take) else {
@@ -176,7 +180,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Moves the log start offset to `log_start` and removes up to `count` sealed segments. Returns
-    /// how many were removed. The caller must hold the `changes` gate.
+    /// how many were removed. The caller must hold `changes_gate`.
     pub(super) async fn advance_starts(
         &self,
         log_start: Offset,

@@ -2,7 +2,7 @@
 
 use super::Log;
 use crate::disk::{Disk, DiskError};
-use crate::files::{SegmentKey, Use};
+use crate::files::{AccessMode, SegmentKey};
 use crate::layout::segment_name;
 use crate::segment::Segment;
 use millrace_model::Offset;
@@ -35,7 +35,11 @@ impl<D: Disk> Log<D> {
 
     /// Opens a segment's file. The caller must hold the gate that prevents the segment from being
     /// replaced or removed.
-    pub(super) async fn file(&self, base: Offset, access: Use) -> Result<Rc<D::File>, DiskError> {
+    pub(super) async fn file(
+        &self,
+        base: Offset,
+        access: AccessMode,
+    ) -> Result<Rc<D::File>, DiskError> {
         let (storage, key) = (&self.shared.storage, self.key(base));
         // Formatting the path costs much more than the lookup.
         if let Some(file) = storage.files.find(key, access) {
@@ -55,12 +59,12 @@ impl<D: Disk> Log<D> {
         key: SegmentKey,
     ) -> Result<Option<Rc<D::File>>, DiskError> {
         let storage = &self.shared.storage;
-        if let Some(file) = storage.files.find(key, Use::Read) {
+        if let Some(file) = storage.files.find(key, AccessMode::Read) {
             return Ok(Some(file));
         }
         let opened = storage
             .files
-            .open(&storage.disk, key, Use::Read, &self.path(key.base))
+            .open(&storage.disk, key, AccessMode::Read, &self.path(key.base))
             .await;
         // The file may be in the middle of being removed or replaced. Wait until the log start
         // offset or the segment list reflects the outcome.
@@ -79,7 +83,7 @@ impl<D: Disk> Log<D> {
             }
             return opened.map(Some);
         }
-        storage.files.close_handle(key, Use::Read);
+        storage.files.close_handle(key, AccessMode::Read);
         Ok(None)
     }
 

@@ -7,7 +7,7 @@
 
 use super::Log;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
-use crate::files::Use;
+use crate::files::AccessMode;
 use crate::frames::Run;
 use millrace_model::{Offset, WriteHeader};
 
@@ -51,7 +51,7 @@ impl<D: Disk> Log<D> {
                 _ => disk.sync_dir(&self.shared.dir).await?,
             }
         }
-        let file = self.file(position.segment, Use::WriteOnSync).await?;
+        let file = self.file(position.segment, AccessMode::WriteOnSync).await?;
         let page = self.shared.storage.page_of(&bytes);
         file.write_at(&page, position.position.block_ceil().0)
             .await?;

@@ -10,7 +10,7 @@
 
 use super::Log;
 use super::recover::write_lost_file;
-use super::relocate::Writes;
+use super::relocate::PauseState;
 use super::state::State;
 use crate::disk::{Disk, DiskError};
 use crate::filler;
@@ -39,18 +39,19 @@ impl<D: Disk> Log<D> {
     /// [`ChangeError`] if the log is read-only or the disk failed. The log continues without the
     /// journal.
     pub async fn use_journal(&self) -> Result<(), ChangeError> {
-        let _guard = self.shared.changes.enter().await;
-        self.is_read_only()?;
+        let _guard = self.shared.changes_gate.enter().await;
+        self.check_writable()?;
         let Some(journal) = self.shared.storage.journal() else {
             return Ok(());
         };
         let generation = self.generation();
         if generation != 0 {
             let mut state = self.shared.state.borrow_mut();
-            if state.mark.is_none() {
+            if state.journal_progress.is_none() {
                 // The journal was created after the log was opened, so it has no runs of this log.
                 let in_log = state.appender.in_log();
-                state.mark = Some(journal.opened(self.shared.id, generation, in_log));
+                state.journal_progress =
+                    Some(journal.mark_opened(self.shared.id, generation, in_log));
             }
             return Ok(());
         }
@@ -77,7 +78,8 @@ impl<D: Disk> Log<D> {
         state.generation = generation;
         let journal = self.shared.storage.journal();
         let in_log = state.appender.in_log();
-        state.mark = journal.map(|journal| journal.opened(self.shared.id, generation, in_log));
+        state.journal_progress =
+            journal.map(|journal| journal.mark_opened(self.shared.id, generation, in_log));
         Ok(())
     }
 
@@ -105,11 +107,11 @@ impl<D: Disk> Log<D> {
             let journal = self.shared.storage.journal();
             journal.is_none_or(|journal| journal.has_failed())
         };
-        let is_flying = {
+        let is_in_flight = {
             let state = self.shared.state.borrow();
             state.appender.journaled() > state.appender.durable()
         };
-        self.has_volatile() && (self.shared.is_queued.get() || is_flying && !has_failed())
+        self.has_volatile() && (self.shared.is_queued.get() || is_in_flight && !has_failed())
     }
 
     /// Sets whether the log is in the journal's queue, and returns the previous value.
@@ -156,8 +158,8 @@ impl<D: Disk> Log<D> {
             next: state.appender.accepted().offset,
             in_log: state.appender.in_log(),
         };
-        let mark = state.mark.clone();
-        (run, mark.expect("the log uses the journal"))
+        let progress = state.journal_progress.clone();
+        (run, progress.expect("the log uses the journal"))
     }
 
     /// Records that the frames of [`Log::copy_for_journal`] have a place in a write. The log must
@@ -183,14 +185,14 @@ impl<D: Disk> Log<D> {
     }
 
     /// Notifies the log that a run is durable.
-    pub(crate) fn journaled(&self, run: &JournalRun) {
+    pub(crate) fn on_run_durable(&self, run: &JournalRun) {
         {
             let mut state = self.shared.state.borrow_mut();
             if state.generation != run.generation {
                 // The log was truncated in the meantime.
                 return;
             }
-            state.journaled(run.next);
+            state.mark_durable_in_journal(run.next);
         }
         self.shared.watch.notify();
     }
@@ -206,13 +208,13 @@ impl<D: Disk> Log<D> {
             return Ok(());
         };
         let (id, generation) = (self.shared.id, self.generation());
-        let _reading = journal.lock_for_read(id).await;
+        let _read_guard = journal.lock_for_read(id).await;
         let has_lost_generation = self.shared.state.borrow().has_lost_generation;
-        if has_lost_generation && !self.is_latched() && journal.has(id) {
+        if has_lost_generation && !self.is_latched() && journal.has_needed_runs(id) {
             // Without the generation, it is unknown whether the runs continue the log. Leave them
             // in the journal.
             let end = self.accepted_end();
-            self.misses(
+            self.latch_missing_records(
                 end,
                 "log-start is damaged, so the log's journal records cannot be identified",
             );
@@ -232,7 +234,10 @@ impl<D: Disk> Log<D> {
                     continue;
                 }
                 if !should_skip_gaps {
-                    self.misses(end, "records are missing before those in the journal");
+                    self.latch_missing_records(
+                        end,
+                        "records are missing before those in the journal",
+                    );
                     self.shared.state.borrow_mut().has_gap = true;
                     break;
                 }
@@ -255,16 +260,16 @@ impl<D: Disk> Log<D> {
                 self.add_to_tail_cache(&page, self.shared.storage.disk.memory_of(&page), part);
             }
             if let Err(error) = replayed {
-                self.misses(log_end, &error.to_string());
+                self.latch_missing_records(log_end, &error.to_string());
             }
         }
         let mut state = self.shared.state.borrow_mut();
         let in_log = state.appender.in_log();
-        let mark = journal.opened(id, generation, in_log);
+        let progress = journal.mark_opened(id, generation, in_log);
         if state.latch.is_some() {
-            mark.stuck();
+            progress.mark_stuck();
         }
-        state.mark = Some(mark);
+        state.journal_progress = Some(progress);
         Ok(())
     }
 
@@ -296,7 +301,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`ChangeError`] if the log is read-only or the disk fails.
     pub async fn skip_missing_end(&self, end: Offset) -> Result<(), ChangeError> {
-        self.is_read_only()?;
+        self.check_writable()?;
         self.skip_to(end).await?;
         self.confirm_last_write().await
     }
@@ -323,7 +328,7 @@ impl<D: Disk> Log<D> {
             (state.seed, state.lost.clone(), position)
         };
         let from = position.offset;
-        let skipped = self.shared.state.borrow().clock;
+        let skipped_at = self.shared.state.borrow().clock;
         // Drop any entry left by a skip that a crash interrupted.
         lost.retain(|existing| existing.to <= from || to <= existing.from);
         lost.push(LostRange {
@@ -332,14 +337,14 @@ impl<D: Disk> Log<D> {
             segment: position.segment,
             position: position.position,
             bytes: 0,
-            skipped,
+            skipped_at,
         });
         write_lost_file(&self.shared.storage, &self.shared.dir, seed, &lost).await?;
         let filler = {
             let mut state = self.shared.state.borrow_mut();
             state.lost = lost;
             let epoch = state.epochs.latest().unwrap_or_default();
-            let filler = filler::covering_frames(from..to, epoch, skipped, seed);
+            let filler = filler::covering_frames(from..to, epoch, skipped_at, seed);
             for frame in frames::iter_frames(&filler) {
                 let accepted =
                     state.accept_replica(frame.len(), |buffer| buffer.copy_from_slice(frame));
@@ -386,14 +391,14 @@ impl<D: Disk> Log<D> {
     fn add_to_tail_cache(&self, page: &D::Page, memory: usize, frames: Run) {
         let storage = &self.shared.storage;
         let end = self.shared.tail.borrow().end();
-        if let Some(frames) = frames.behind(page.as_ref(), end) {
+        if let Some(frames) = frames.frames_past(page.as_ref(), end) {
             let page = TailPage::new(page.clone(), memory, frames);
             storage.tails.push(&self.shared.tail, page);
         }
     }
 
     /// Latches the log because acknowledged records are missing at its end.
-    fn misses(&self, offset: Offset, reason: &str) {
+    fn latch_missing_records(&self, offset: Offset, reason: &str) {
         let mut state = self.shared.state.borrow_mut();
         let position = state.appender.accepted().clone();
         let file = segment_name(position.segment);
@@ -413,13 +418,14 @@ impl<D: Disk> State<D> {
         // A failed write may have left data after the written end, which recovery would use in
         // preference to the journal.
         let is_healthy = self.latch.is_none() && !self.needs_repair && self.truncating.is_none();
-        let is_member =
-            self.mark.is_some() && self.generation != 0 && self.writes == Writes::Running;
+        let is_member = self.journal_progress.is_some()
+            && self.generation != 0
+            && self.writes == PauseState::Running;
         is_member && syncs_each_write && is_healthy && self.appender.has_frames_to_journal()
     }
 
     /// Records that everything below `end` is durable in the journal.
-    fn journaled(&mut self, end: Offset) {
+    fn mark_durable_in_journal(&mut self, end: Offset) {
         self.appender.advance_durable(end);
         self.producers.confirm_below(self.appender.durable());
         self.reapply_commit();
@@ -444,8 +450,8 @@ impl<D: Disk> State<D> {
             self.appender.unstage();
             accepted
         });
-        self.appender.replayed();
-        self.journaled(self.appender.accepted().offset);
+        self.appender.mark_replayed();
+        self.mark_durable_in_journal(self.appender.accepted().offset);
         accepted
     }
 }

@@ -12,7 +12,7 @@ use super::cached::MAX_WRITE_DELAY;
 use super::state::State;
 use crate::appender::{FramePlacement, Write};
 use crate::disk::{Disk, DiskError, File};
-use crate::files::Use;
+use crate::files::AccessMode;
 use crate::position::Position;
 use crate::scan::FrameSummary;
 use millrace_model::{Offset, Timestamp};
@@ -33,7 +33,7 @@ pub(super) enum LastBlock {
 pub(crate) struct BoundaryFrame {
     pub(super) base: Offset,
     pub(super) position: Position,
-    pub(super) accepted: Timestamp,
+    pub(super) accepted_at: Timestamp,
 }
 
 impl<D: Disk> Log<D> {
@@ -52,7 +52,7 @@ impl<D: Disk> Log<D> {
             let state = self.shared.state.borrow();
             state
                 .deferred
-                .is_some_and(|it| !state.is_nearly_due(it.accepted))
+                .is_some_and(|it| !state.is_nearly_due(it.accepted_at))
         };
         if !can_wait {
             self.write_deferred().await?;
@@ -72,10 +72,10 @@ impl<D: Disk> Log<D> {
         };
         let at = written.position.block_floor();
         self.claim(at, page.as_ref().len()).await;
-        let file = self.file(written.segment, Use::WriteOnSync).await?;
+        let file = self.file(written.segment, AccessMode::WriteOnSync).await?;
         file.write_at(&page, at.0).await?;
         self.shared.state.borrow_mut().deferred = None;
-        self.shared.tail.borrow_mut().written(written.offset);
+        self.shared.tail.borrow_mut().mark_written(written.offset);
         Ok(())
     }
 }
@@ -83,14 +83,14 @@ impl<D: Disk> Log<D> {
 impl<D: Disk> State<D> {
     /// Tracks the boundary frame of the open append buffer. The first frame of a write is never
     /// one, because the write would store no frame.
-    pub(super) fn record_boundary(&mut self, frame: &FrameSummary, placed: FramePlacement) {
-        if placed.write_at.is_some() {
+    pub(super) fn record_boundary(&mut self, frame: &FrameSummary, placement: FramePlacement) {
+        if placement.write_at.is_some() {
             self.boundary = None;
-        } else if placed.frame_at <= placed.frame_at.plus(frame.len).block_floor() {
+        } else if placement.frame_at <= placement.frame_at.plus(frame.len).block_floor() {
             self.boundary = Some(BoundaryFrame {
                 base: frame.base,
-                position: placed.frame_at,
-                accepted: self.last_now,
+                position: placement.frame_at,
+                accepted_at: self.last_now,
             });
         }
     }
@@ -102,7 +102,7 @@ impl<D: Disk> State<D> {
             self.settings.write_caching
                 && Duration::from_millis(flush_ms) <= MAX_WRITE_DELAY
                 && self.unsynced_since.is_some_and(|it| self.is_nearly_due(it))
-                && self.age_ms(frame.accepted) < flush_ms / RECENT_DIVISOR
+                && self.age_ms(frame.accepted_at) < flush_ms / RECENT_DIVISOR
                 && (write.base..write.next).contains(&frame.base)
                 && frame.base >= self.appender.next_to_journal()
                 && write.end.in_block() > 0

@@ -70,7 +70,7 @@ impl<D: Disk> Log<D> {
 
     /// Extends `block_range` with the following blocks, up to `bytes`, stopping at one that is cached or
     /// loading.
-    pub(super) fn extended(&self, mut block_range: BlockRange, bytes: usize) -> BlockRange {
+    pub(super) fn extend_range(&self, mut block_range: BlockRange, bytes: usize) -> BlockRange {
         let (state, storage) = (self.shared.state.borrow(), &self.shared.storage);
         let Some(segment) = state.segment(block_range.key.segment.base) else {
             return block_range;
@@ -126,10 +126,10 @@ impl<D: Disk> Log<D> {
             if let Some(stretch) = cache.find(block.key, block.span.end) {
                 return Ok(stretch);
             }
-            let block_range = self.extended(block, bytes);
-            match cache.turn(block_range.key, block_range.end()) {
+            let block_range = self.extend_range(block, bytes);
+            match cache.load_or_wait(block_range.key, block_range.end()) {
                 LoadOrWait::Wait(changed) => changed.await,
-                LoadOrWait::Load(loading) => {
+                LoadOrWait::Load(claim) => {
                     let loaded = match self.load(&block_range).await {
                         // The damage may be in a later block and not affect the requested one.
                         Err(_) if block_range.blocks > 1 => self.load(&block).await,
@@ -145,7 +145,7 @@ impl<D: Disk> Log<D> {
                     let Some(stretch) = stretch.map(Rc::new) else {
                         continue;
                     };
-                    loading.complete(Rc::clone(&stretch));
+                    claim.complete(Rc::clone(&stretch));
                     return Ok(stretch);
                 }
             }
@@ -194,7 +194,7 @@ impl<D: Disk> Log<D> {
             start: at,
             end: span.end,
             next_frame_len,
-            ahead: Cell::default(),
+            reservation: Cell::default(),
             passes: Cell::default(),
         }))
     }

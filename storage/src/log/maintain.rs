@@ -6,15 +6,15 @@
 
 use super::last_block::LastBlock;
 use super::state::State;
-use super::{Log, Maintained};
+use super::{Log, MaintenanceReport};
 use crate::ChangeError;
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
-use crate::files::Use;
+use crate::files::AccessMode;
 use crate::footer::Footer;
 use crate::layout::start_marker_name;
 use crate::planted::{Planted, is_planted};
 use crate::producers::{self, Producers};
-use crate::retention::{self, Expired, SegmentProperties};
+use crate::retention::{self, ExpiredSegments, SegmentProperties};
 use crate::segment::{Segment, Stage};
 use crate::start_file::{DeletedSegmentsState, StartFile};
 use crate::watch::GateGuard;
@@ -43,7 +43,7 @@ pub(super) enum MaintenanceScope {
 impl<D: Disk> Log<D> {
     /// Does the work of [`Log::maintain_due`], and deletes segments that exceed the time or size
     /// retention limits.
-    pub async fn maintain(&self, now: Timestamp) -> Maintained {
+    pub async fn maintain(&self, now: Timestamp) -> MaintenanceReport {
         self.maintain_with(now, MaintenanceScope::Retention).await
     }
 
@@ -51,16 +51,16 @@ impl<D: Disk> Log<D> {
     /// deletes data below the log start offset, releases an idle log's memory, and retries after a
     /// full disk. This is cheap when nothing is due, and does not block appends.
     /// Frames that arrive meanwhile may need a writer; see [`Log::needs_writer`].
-    pub async fn maintain_due(&self, now: Timestamp) -> Maintained {
+    pub async fn maintain_due(&self, now: Timestamp) -> MaintenanceReport {
         self.maintain_with(now, MaintenanceScope::Due).await
     }
 
     pub(super) async fn maintain_with(
         &self,
         now: Timestamp,
-        round: MaintenanceScope,
-    ) -> Maintained {
-        let mut done = Maintained::default();
+        scope: MaintenanceScope,
+    ) -> MaintenanceReport {
+        let mut report = MaintenanceReport::default();
         {
             let mut state = self.shared.state.borrow_mut();
             state.advance_clock(now);
@@ -69,14 +69,14 @@ impl<D: Disk> Log<D> {
                 state.retry();
             }
         }
-        if self.is_read_only().is_err() {
-            return done;
+        if self.check_writable().is_err() {
+            return report;
         }
-        if let Err(error) = self.maintain_files(round, &mut done).await {
+        if let Err(error) = self.maintain_files(scope, &mut report).await {
             self.on_error(&error);
         }
-        self.remove_expired(round, &mut done).await;
-        self.maintain_tiers(round, &mut done).await;
+        self.remove_expired(scope, &mut report).await;
+        self.maintain_tiers(scope, &mut report).await;
         self.expire_backups().await;
         if self.is_idle() {
             // A failure latches the log and is reported there.
@@ -84,9 +84,9 @@ impl<D: Disk> Log<D> {
         }
         // Check again, because the log may have been used during the await.
         if self.is_idle() {
-            done.released = self.release();
+            report.released = self.release();
         }
-        done
+        report
     }
 
     /// Whether a segment was sealed since the last maintenance while the log exceeded its retention
@@ -108,7 +108,7 @@ impl<D: Disk> Log<D> {
         }
         let oldest = state.segments.front().filter(|s| s.end > s.base);
         let due =
-            oldest.and_then(|it| retention::due(facts_for_expiry(&state, it), &state.settings));
+            oldest.and_then(|it| retention::due(expiry_properties(&state, it), &state.settings));
         due.into_iter().chain(self.eviction_due()).min()
     }
 
@@ -158,8 +158,8 @@ impl<D: Disk> Log<D> {
             // The new start is acknowledged but not yet durable in the log's own files.
             self.flush_to(to).await?;
         }
-        let _guard = self.shared.changes.enter().await;
-        self.is_read_only()?;
+        let _guard = self.shared.changes_gate.enter().await;
+        self.check_writable()?;
         let (start, end) = match is_early {
             true => (self.log_start(), self.durable_end()),
             false => (self.log_start(), self.in_log_end()),
@@ -188,20 +188,20 @@ impl<D: Disk> Log<D> {
 
     async fn maintain_files(
         &self,
-        round: MaintenanceScope,
-        done: &mut Maintained,
+        scope: MaintenanceScope,
+        report: &mut MaintenanceReport,
     ) -> Result<(), DiskError> {
-        if self.is_device_work_due(round)
+        if self.is_device_work_due(scope)
             && let Some(guard) = self.enter_unless_saturated().await
         {
-            if !self.may_delay_write() || self.is_seal_due(round) {
+            if !self.may_delay_write() || self.is_seal_due(scope) {
                 self.drain_up_to(self.write_limit(), LastBlock::Write).await;
             } else if self.is_flush_due() {
                 self.drain_accepted(LastBlock::MayDefer).await;
             }
             if self.latch_reason().is_none() {
-                self.flush_if_due(done).await?;
-                self.seal_if_due(round, done).await?;
+                self.flush_if_due(report).await?;
+                self.seal_if_due(scope, report).await?;
             }
             if !self.may_delay_write() {
                 self.drain_up_to(self.write_limit(), LastBlock::Write).await;
@@ -231,26 +231,26 @@ impl<D: Disk> Log<D> {
 
     /// Deletes expired segments. A failure is harmless: the log start offset may have advanced, and
     /// the files remain for now.
-    async fn remove_expired(&self, round: MaintenanceScope, done: &mut Maintained) {
-        let is_early = self.shared.state.borrow().is_removal_postponed();
-        if is_early {
+    async fn remove_expired(&self, scope: MaintenanceScope, report: &mut MaintenanceReport) {
+        let is_postponed = self.shared.state.borrow().is_removal_postponed();
+        if is_postponed {
             return;
         }
         self.shared.state.borrow_mut().exceeds_retention_size = false;
-        if self.removable(round).segments == 0 {
+        if self.removable(scope).segments == 0 {
             return;
         }
-        let _guard = self.shared.changes.enter().await;
-        let (expired, start) = (self.removable(round), self.log_start());
-        if expired.segments == 0 || self.is_read_only().is_err() {
+        let _guard = self.shared.changes_gate.enter().await;
+        let (expired, start) = (self.removable(scope), self.log_start());
+        if expired.segments == 0 || self.check_writable().is_err() {
             // The previous holder of the gate has removed them, or the whole log.
             return;
         }
         match self.remove_oldest(expired.segments).await {
             Ok(removed) => {
-                done.removed = removed;
-                done.records = self.log_start().0.saturating_sub(start.0);
-                done.why = expired.why;
+                report.removed = removed;
+                report.records = self.log_start().0.saturating_sub(start.0);
+                report.cause = expired.cause;
             }
             Err(error) => {
                 tracing::warn!(log = %self.name(), %error, "could not delete expired segments");
@@ -259,11 +259,11 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    fn is_device_work_due(&self, round: MaintenanceScope) -> bool {
+    fn is_device_work_due(&self, scope: MaintenanceScope) -> bool {
         let state = self.shared.state.borrow();
         let retry = state.latch.is_none() && state.needs_repair && state.appender.has_pending();
         drop(state);
-        retry || self.is_flush_due() || self.is_seal_due(round)
+        retry || self.is_flush_due() || self.is_seal_due(scope)
     }
 
     fn is_flush_due(&self) -> bool {
@@ -275,15 +275,15 @@ impl<D: Disk> Log<D> {
         since.is_some_and(|since| state.last_now.0.saturating_sub(since.0) >= flush_ms)
     }
 
-    async fn flush_if_due(&self, done: &mut Maintained) -> Result<(), DiskError> {
+    async fn flush_if_due(&self, report: &mut MaintenanceReport) -> Result<(), DiskError> {
         if self.is_flush_due() {
             self.sync_due().await?;
-            done.flushed = true;
+            report.flushed = true;
         }
         Ok(())
     }
 
-    fn is_seal_due(&self, round: MaintenanceScope) -> bool {
+    fn is_seal_due(&self, scope: MaintenanceScope) -> bool {
         let is_aged = {
             let state = self.shared.state.borrow();
             let open = |s: &&Segment| matches!(s.stage, Stage::Open) && s.end > s.base;
@@ -291,17 +291,17 @@ impl<D: Disk> Log<D> {
             last.map(|last| state.is_aged(last))
         };
         is_aged.is_some_and(|is_aged| {
-            is_aged || self.removable(round).seal_last || self.evictable(round).seal_last
+            is_aged || self.removable(scope).seal_last || self.evictable(scope).seal_last
         })
     }
 
     /// Seals the active segment because of its age. The next segment is created when it is needed.
     async fn seal_if_due(
         &self,
-        round: MaintenanceScope,
-        done: &mut Maintained,
+        scope: MaintenanceScope,
+        report: &mut MaintenanceReport,
     ) -> Result<(), DiskError> {
-        if !self.is_seal_due(round) || self.shared.state.borrow().appender.has_pending() {
+        if !self.is_seal_due(scope) || self.shared.state.borrow().appender.has_pending() {
             return Ok(());
         }
         self.sync_written().await?;
@@ -316,29 +316,38 @@ impl<D: Disk> Log<D> {
         };
         if let Some(base) = base {
             self.seal(base).await?;
-            done.sealed += 1;
+            report.sealed += 1;
         }
         Ok(())
     }
 
-    /// Returns the segments that this kind of round deletes.
-    fn removable(&self, round: MaintenanceScope) -> Expired {
-        if round != MaintenanceScope::Due {
+    /// Returns the segments that maintenance with this scope deletes.
+    fn removable(&self, scope: MaintenanceScope) -> ExpiredSegments {
+        if scope != MaintenanceScope::Due {
             return self.expired();
         }
         let state = self.shared.state.borrow();
-        let facts = state.segments.iter().map(Segment::retention_properties);
-        Expired {
-            segments: retention::below_start(facts, state.log_start, state.retain_from),
-            ..Expired::default()
+        let properties = state.segments.iter().map(Segment::retention_properties);
+        ExpiredSegments {
+            segments: retention::below_start(properties, state.log_start, state.retain_from),
+            ..ExpiredSegments::default()
         }
     }
 
-    pub(super) fn expired(&self) -> Expired {
+    pub(super) fn expired(&self) -> ExpiredSegments {
         let state = self.shared.state.borrow();
-        let facts = state.segments.iter().map(|it| facts_for_expiry(&state, it));
-        let (log_start, keep_from) = (state.log_start, state.retain_from);
-        retention::expired(facts, &state.settings, log_start, keep_from, state.clock)
+        let properties = state
+            .segments
+            .iter()
+            .map(|it| expiry_properties(&state, it));
+        let (log_start, retain_from) = (state.log_start, state.retain_from);
+        retention::expired(
+            properties,
+            &state.settings,
+            log_start,
+            retain_from,
+            state.clock,
+        )
     }
 
     /// Deletes the `count` oldest segments, which must be sealed, and returns how many were
@@ -389,7 +398,7 @@ impl<D: Disk> Log<D> {
 
     /// Deletes the `count` oldest segments without writing the log-start file. The new
     /// start is published only once the deletion is durable, because a crash before then restores
-    /// the old one. Readers that find the file missing wait; see [`Log::file`]. If the deletion
+    /// the old one. Readers that find the file missing wait; see [`Log::open_version`]. If the deletion
     /// cannot be made durable, the start is unknown until the log is reopened.
     async fn remove_without_start_file(&self, count: usize) -> Result<(), DiskError> {
         let storage = &self.shared.storage;
@@ -477,7 +486,7 @@ impl<D: Disk> Log<D> {
             };
             (segment.base, segment.end, footer_at, footer_len)
         };
-        let file = self.file(base, Use::Read).await?;
+        let file = self.file(base, AccessMode::Read).await?;
         let page = file.read_at(footer_at.0, footer_len as usize).await?;
         let seed = self.shared.id.checksum_seed();
         Ok(match Footer::decode(page.as_ref(), seed, base, end) {
@@ -541,12 +550,12 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Returns the facts by which a segment expires. The evicted records before it expire with it, so
+/// Returns the properties by which a segment expires. The evicted records before it expire with it, so
 /// it counts as no older than they may be.
-fn facts_for_expiry<D: Disk>(state: &State<D>, segment: &Segment) -> SegmentProperties {
-    let mut facts = segment.retention_properties();
+fn expiry_properties<D: Disk>(state: &State<D>, segment: &Segment) -> SegmentProperties {
+    let mut properties = segment.retention_properties();
     if state.has_evicted() {
-        facts.newest_timestamp = facts.newest_timestamp.max(state.tiering.head.newest);
+        properties.newest_timestamp = properties.newest_timestamp.max(state.tiering.head.newest);
     }
-    facts
+    properties
 }

@@ -9,7 +9,7 @@ use crate::scan::FrameSummary;
 use crate::{AppendError, Appended, Latch};
 
 impl<D: Disk> Log<D> {
-    /// Appends a batch or marker in the current leader epoch, with `appended` as its append time.
+    /// Appends a batch or marker in the current leader epoch, with `appended_at` as its append time.
     /// The topic's limits and the producer's sequence are not checked, because the source has
     /// accepted the batch.
     ///
@@ -22,9 +22,9 @@ impl<D: Disk> Log<D> {
         &self,
         now: Timestamp,
         batch: RecordBatch<'_>,
-        appended: Timestamp,
+        appended_at: Timestamp,
     ) -> Result<Appended, AppendError> {
-        self.appending(|state| state.append_mirrored(now, batch, appended))
+        self.run_append(|state| state.append_mirrored(now, batch, appended_at))
     }
 }
 
@@ -33,7 +33,7 @@ impl<D: Disk> State<D> {
         &mut self,
         now: Timestamp,
         batch: RecordBatch<'_>,
-        appended: Timestamp,
+        appended_at: Timestamp,
     ) -> Result<Appended, AppendError> {
         let (header, end) = (batch.header(), self.appender.accepted().offset);
         assert_eq!(header.base_offset, end, "a log has no gaps");
@@ -50,7 +50,7 @@ impl<D: Disk> State<D> {
             self.close_segment();
         }
         let buffer = self.appender.stage(len);
-        let frame = Frame::mirror(buffer, batch, self.epoch, appended, self.seed);
+        let frame = Frame::mirror(buffer, batch, self.epoch, appended_at, self.seed);
         let frame = FrameSummary::from_frame(&frame);
         self.commit_staged_copy(&frame);
         if self.latch == Some(Latch::Full) {
@@ -59,7 +59,7 @@ impl<D: Disk> State<D> {
         Ok(Appended {
             base_offset: frame.base,
             next_offset: frame.next,
-            append_timestamp: appended,
+            append_timestamp: appended_at,
             duplicate: false,
             producer: None,
         })

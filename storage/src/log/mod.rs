@@ -38,8 +38,8 @@
 //! **Invariant:** no borrow of the state is held across an await.
 //! **Invariant:** cached data for a segment (its index, open files, blocks) uses a key that changes
 //! when the segment is replaced.
-//! **Invariant:** a task that writes frames to segments holds the `device_gate` gate. A task that
-//! changes the older segments or the log-start file holds the `changes` gate. The `compaction_gate` gate
+//! **Invariant:** a task that writes frames to segments holds `device_gate`. A task that
+//! changes the older segments or the log-start file holds `changes_gate`. The `compaction_gate` gate
 //! is acquired before both.
 
 mod backlog;
@@ -165,7 +165,7 @@ impl<D: Disk> std::fmt::Debug for FrameRun<D> {
 
 /// The result of [`Log::maintain`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Maintained {
+pub struct MaintenanceReport {
     /// Segments sealed because of their age.
     pub sealed: usize,
     /// Segments removed by retention.
@@ -174,7 +174,7 @@ pub struct Maintained {
     /// emptied.
     pub records: u64,
     /// The reason for the deletion.
-    pub why: DeletionCause,
+    pub cause: DeletionCause,
     /// Segments removed because the bucket has their records.
     pub evicted: usize,
     /// Whether data was flushed.
@@ -214,8 +214,8 @@ pub(crate) struct LogShared<D: Disk> {
     tail: Rc<RefCell<Tail<D>>>,
     watch: Rc<Watch>,
     device_gate: Rc<Gate>,
-    ahead: Rc<Gate>,
-    changes: Rc<Gate>,
+    prealloc_gate: Rc<Gate>,
+    changes_gate: Rc<Gate>,
     compaction_gate: Rc<Gate>,
     /// The number of tasks that want compaction to stop.
     stop_requests: Cell<usize>,
@@ -229,8 +229,8 @@ impl<D: Disk> Drop for LogShared<D> {
     fn drop(&mut self) {
         self.storage.cache.evict_log(self.number.get());
         self.storage.files.close_log(self.number.get());
-        if let Some(mark) = &self.state.borrow().mark {
-            mark.stuck();
+        if let Some(progress) = &self.state.borrow().journal_progress {
+            progress.mark_stuck();
         }
         self.forget_spares();
     }
@@ -272,7 +272,7 @@ impl<D: Disk> Log<D> {
         settings: Rc<TopicSettings>,
         epoch: LeaderEpoch,
         now: Timestamp,
-        copies: ReplicaCount,
+        replica_count: ReplicaCount,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
@@ -285,7 +285,7 @@ impl<D: Disk> Log<D> {
             id,
             name: RefCell::new(id.to_string().into()),
             dir: Switchable::new(dir),
-            number: Cell::new(storage.number()),
+            number: Cell::new(storage.next_instance_number()),
             is_prefetching_index: Cell::new(false),
             cursors: RefCell::default(),
             tail: storage.tails.tail(written),
@@ -293,8 +293,8 @@ impl<D: Disk> Log<D> {
             state: RefCell::new(state),
             watch: Rc::default(),
             device_gate: Rc::default(),
-            ahead: Rc::default(),
-            changes: Rc::default(),
+            prealloc_gate: Rc::default(),
+            changes_gate: Rc::default(),
             compaction_gate: Rc::default(),
             stop_requests: Cell::default(),
             tombstones_from: Cell::new(Offset(u64::MAX)),
@@ -303,7 +303,7 @@ impl<D: Disk> Log<D> {
         let log = Self {
             shared: Rc::new(shared),
         };
-        if copies == ReplicaCount::Single {
+        if replica_count == ReplicaCount::Single {
             log.adopt_generation(declared_start).await?;
         }
         log.replay_at_open().await?;
@@ -318,7 +318,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`AppendError`], whose code is returned to the producer.
     pub fn append(&self, now: Timestamp, chunks: &[Bytes]) -> Result<Appended, AppendError> {
-        self.append_sent(now, ProducerInput::Frame(chunks), TransactionMode::Plain)
+        self.append_input(now, ProducerInput::Frame(chunks), TransactionMode::Plain)
     }
 
     /// Like [`Log::append`], for one record batch without a frame, as Kafka clients send it. The
@@ -328,7 +328,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`AppendError`], whose code is returned to the producer.
     pub fn append_batch(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
-        self.append_sent(now, ProducerInput::Batch(batch), TransactionMode::Plain)
+        self.append_input(now, ProducerInput::Batch(batch), TransactionMode::Plain)
     }
 
     /// Like [`Log::append_batch`], without the topic's limits on size and timestamps. It is for
@@ -337,7 +337,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`AppendError`].
     pub fn append_copy(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
-        self.appending(|state| {
+        self.run_append(|state| {
             let limits = state.produce_limits;
             state.produce_limits.max_message_bytes = usize::MAX;
             state.produce_limits.timestamp_before_max_ms = i64::MAX;
@@ -348,13 +348,13 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    fn append_sent(
+    fn append_input(
         &self,
         now: Timestamp,
-        sent: ProducerInput<'_>,
-        terms: TransactionMode,
+        input: ProducerInput<'_>,
+        mode: TransactionMode,
     ) -> Result<Appended, AppendError> {
-        let appended = self.appending(|state| state.append(now, sent, terms));
+        let appended = self.run_append(|state| state.append(now, input, mode));
         if let Err(AppendError::Sequence(SequenceError::TooManyProducers { .. })) = appended {
             self.shared.storage.producers.warn(&self.name(), now);
         }
@@ -362,7 +362,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Runs an append, and wakes the waiters if it is acknowledged immediately.
-    fn appending(
+    fn run_append(
         &self,
         append: impl FnOnce(&mut State<D>) -> Result<Appended, AppendError>,
     ) -> Result<Appended, AppendError> {
@@ -636,8 +636,8 @@ impl<D: Disk> Log<D> {
         let guards = (
             self.without_compaction().await,
             self.shared.device_gate.enter().await,
-            self.shared.ahead.enter().await,
-            self.shared.changes.enter().await,
+            self.shared.prealloc_gate.enter().await,
+            self.shared.changes_gate.enter().await,
         );
         self.roll_back();
         self.shared

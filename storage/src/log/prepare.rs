@@ -1,16 +1,16 @@
 //! Preallocates space in the active segment, concurrently with its writes.
 //! [`Space`](crate::space::Space) decides what to prepare and when.
 //!
-//! **Invariant:** a task holds the `ahead` gate while it prepares space, and while it creates,
-//! seals, truncates or removes a segment file. A task that needs both gates acquires the `device`
+//! **Invariant:** a task holds `prealloc_gate` while it prepares space, and while it creates,
+//! seals, truncates or removes a segment file. A task that needs both gates acquires the device
 //! gate first.
 
 use super::Log;
 use crate::disk::{Disk, DiskError, File};
-use crate::files::Use;
+use crate::files::AccessMode;
 use crate::position::Position;
 use crate::segment::{Segment, Stage};
-use crate::space::{Prepare, ZERO_WRITE};
+use crate::space::{Preparation, ZERO_WRITE};
 use millrace_model::Offset;
 use std::cell::Cell;
 
@@ -19,27 +19,27 @@ impl<D: Disk> Log<D> {
     /// [`Log::prepare_space`]. Skipping it only makes writes slower.
     #[must_use]
     pub fn needs_preallocation(&self) -> bool {
-        !self.shared.ahead.is_locked() && self.due_preparation().is_some()
+        !self.shared.prealloc_gate.is_locked() && self.due_preparation().is_some()
     }
 
     /// Prepares space for future writes, if due. Runs concurrently with [`Log::write_pending`]; a
     /// write waits only if it needs the blocks being prepared.
     pub async fn prepare_space(&self) {
-        let _guard = self.shared.ahead.enter().await;
+        let _guard = self.shared.prealloc_gate.enter().await;
         let Some((base, plan)) = self.due_preparation() else {
             return;
         };
         self.shared.state.borrow_mut().space.begin(plan);
         let prepared = self.prepare(base, plan).await;
         let files = &self.shared.storage.files;
-        if self.write_access() != Use::WriteOnSync && files.is_over_half_full() {
+        if self.write_access() != AccessMode::WriteOnSync && files.is_over_half_full() {
             // The writes use a separate handle. Keeping two per log would thrash the file cache on
             // a shard with many logs.
-            files.close_handle(self.key(base), Use::WriteOnSync);
+            files.close_handle(self.key(base), AccessMode::WriteOnSync);
         }
         let mut state = self.shared.state.borrow_mut();
         match prepared {
-            Ok(()) => state.space.prepared(plan),
+            Ok(()) => state.space.complete(plan),
             Err(error) => {
                 // No write depends on preparation, and a real problem will surface in the writes.
                 state.space.pause();
@@ -53,7 +53,7 @@ impl<D: Disk> Log<D> {
     /// Reserves the blocks of the open segment up to `segment.bytes`, so that the log can be written on a disk that others have
     /// filled. A failure is ignored: the writes themselves report it.
     pub async fn reserve_segment(&self) {
-        let _guard = self.shared.ahead.enter().await;
+        let _guard = self.shared.prealloc_gate.enter().await;
         let (base, len) = {
             let state = self.shared.state.borrow();
             let base = state.appender.written().segment;
@@ -70,13 +70,13 @@ impl<D: Disk> Log<D> {
 
     /// Waits for any preparation to finish and prevents more until the log is busy again, so that
     /// none is left running when the executor stops.
-    pub(super) async fn rest(&self) {
-        let _guard = self.shared.ahead.enter().await;
-        self.shared.state.borrow_mut().space.rest();
+    pub(super) async fn stop_preallocation(&self) {
+        let _guard = self.shared.prealloc_gate.enter().await;
+        self.shared.state.borrow_mut().space.suspend();
     }
 
     /// Returns the active segment and the preparation that is due in it.
-    fn due_preparation(&self) -> Option<(Offset, Prepare)> {
+    fn due_preparation(&self) -> Option<(Offset, Preparation)> {
         let state = self.shared.state.borrow();
         let base = state.appender.written().segment;
         let segment = state.segment(base)?;
@@ -86,17 +86,17 @@ impl<D: Disk> Log<D> {
         }
         let plan = state.space.plan(state.settings.segment_bytes)?;
         // Take turns, or logs written at the same rate would always zero at the same moment.
-        let can_wait = matches!(plan, Prepare::Zero { .. }) && !state.space.is_low();
+        let can_wait = matches!(plan, Preparation::Zero { .. }) && !state.space.is_low();
         let may_zero = !can_wait || self.shared.storage.zeroing.get() == 0;
         may_zero.then_some((base, plan))
     }
 
-    async fn prepare(&self, base: Offset, plan: Prepare) -> Result<(), DiskError> {
+    async fn prepare(&self, base: Offset, plan: Preparation) -> Result<(), DiskError> {
         // The preparation need not be durable until a write that uses the space is.
-        let file = self.file(base, Use::WriteOnSync).await?;
+        let file = self.file(base, AccessMode::WriteOnSync).await?;
         let length = match plan {
-            Prepare::Allocate { to, .. } => Some(to),
-            Prepare::Zero { length, .. } => length,
+            Preparation::Allocate { to, .. } => Some(to),
+            Preparation::Zero { length, .. } => length,
         };
         if let Some(length) = length {
             // An extending write takes an exclusive lock, and the kernel hands it to a blocking
@@ -105,7 +105,7 @@ impl<D: Disk> Log<D> {
             file.allocate(length.0).await?;
             file.truncate(length.0).await?;
         }
-        let Prepare::Zero { from, to, .. } = plan else {
+        let Preparation::Zero { from, to, .. } = plan else {
             return Ok(());
         };
         let _zeroing_guard = ZeroingGuard::begin(&self.shared.storage.zeroing);
@@ -122,7 +122,7 @@ impl<D: Disk> Log<D> {
     /// preparation. Returns whether its blocks are already allocated.
     pub(super) async fn claim(&self, at: Position, len: usize) -> bool {
         while self.shared.state.borrow().space.is_preparing(at, len) {
-            drop(self.shared.ahead.enter().await);
+            drop(self.shared.prealloc_gate.enter().await);
         }
         self.shared.state.borrow_mut().space.claim(at, len)
     }

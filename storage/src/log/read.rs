@@ -298,7 +298,7 @@ impl<D: Disk> Log<D> {
         };
         match runs.is_empty() {
             true => runs.push(run),
-            false => runs.extend(self.cut_to(from, run).into_iter().flatten()),
+            false => runs.extend(self.trim_first_frame(from, run).into_iter().flatten()),
         }
     }
 
@@ -312,21 +312,21 @@ impl<D: Disk> Log<D> {
             return runs;
         }
         let mut runs = runs.into_iter();
-        let first = runs.next().map(|first| self.cut_to(from, first));
+        let first = runs.next().map(|first| self.trim_first_frame(from, first));
         let first = first.into_iter().flatten().flatten();
         first.chain(runs).collect()
     }
 
     /// If a run's first frame is empty, splits the run into that frame, trimmed to `from`, and the
     /// rest.
-    fn cut_to(&self, from: Offset, mut run: FrameRun<D>) -> [Option<FrameRun<D>>; 2] {
+    fn trim_first_frame(&self, from: Offset, mut run: FrameRun<D>) -> [Option<FrameRun<D>>; 2] {
         if frames::first_has_records(run.as_bytes()) {
             // This is the common case, and it avoids the checksum that parsing the frame would
             // cost.
             return [Some(run), None];
         }
         let seed = self.shared.id.checksum_seed();
-        let cut = match run.base < from {
+        let trimmed = match run.base < from {
             true => EmptyFrame::cut_stored(run.as_bytes(), from, seed),
             // Re-encode the frame, because a filler may be larger than clients expect of an empty
             // batch.
@@ -335,16 +335,16 @@ impl<D: Disk> Log<D> {
                 is_empty.then(|| EmptyFrame::of(&frame))
             }),
         };
-        let Ok(Some(cut)) = cut else {
+        let Ok(Some(trimmed)) = trimmed else {
             return [Some(run), None];
         };
         run.range.start += frames::first_len(run.as_bytes());
-        run.base = cut.next;
+        run.base = trimmed.next;
         let first = FrameRun {
-            page: self.shared.storage.page_of(&cut.encode(seed)),
+            page: self.shared.storage.page_of(&trimmed.encode(seed)),
             range: 0..EMPTY_FRAME_LEN,
-            base: cut.base,
-            next: cut.next,
+            base: trimmed.base,
+            next: trimmed.next,
         };
         [Some(first), (!run.range.is_empty()).then_some(run)]
     }

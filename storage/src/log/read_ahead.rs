@@ -2,7 +2,7 @@
 
 use super::Log;
 use super::load::{BlockRange, STRETCH_LEN};
-use crate::cache::{LoadOrWait, Loading, ReadAheadReservation};
+use crate::cache::{LoadClaim, LoadOrWait, ReadAheadReservation};
 use crate::disk::Disk;
 use crate::storage::Spawner;
 use millrace_model::Offset;
@@ -39,16 +39,17 @@ impl<D: Disk> Log<D> {
             if !cache.is_cached_or_loading(block_range.key, block_range.span.end) {
                 // Read a whole stretch even if it extends past the window, so that the device gets
                 // few large reads instead of many small ones.
-                block_range = self.extended(block_range, STRETCH_LEN);
-                let Some(leave) = cache.reserve_ahead(block_range.len()) else {
+                block_range = self.extend_range(block_range, STRETCH_LEN);
+                let Some(reservation) = cache.reserve_ahead(block_range.len()) else {
                     return;
                 };
-                let LoadOrWait::Load(loading) = cache.turn(block_range.key, block_range.end())
+                let LoadOrWait::Load(claim) =
+                    cache.load_or_wait(block_range.key, block_range.end())
                 else {
                     return;
                 };
                 let log = self.clone();
-                let load = async move { log.load_ahead(block_range, leave, loading).await };
+                let load = async move { log.load_ahead(block_range, reservation, claim).await };
                 spawner(Box::pin(load));
             }
             ahead += block_range.len();
@@ -62,13 +63,13 @@ impl<D: Disk> Log<D> {
     async fn load_ahead(
         &self,
         block_range: BlockRange,
-        leave: ReadAheadReservation,
-        loading: Loading<D>,
+        reservation: ReadAheadReservation,
+        claim: LoadClaim<D>,
     ) {
         // Errors are ignored here; the reader encounters and reports them itself.
         if let Ok(Some(stretch)) = self.load(&block_range).await {
-            stretch.ahead.set(Some(leave));
-            loading.complete(Rc::new(stretch));
+            stretch.reservation.set(Some(reservation));
+            claim.complete(Rc::new(stretch));
         }
     }
 

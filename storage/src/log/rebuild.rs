@@ -41,7 +41,7 @@ pub enum Replicas {
 
 /// What to do about frames that no replica supplies.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unavailable {
+pub(super) enum MissingFramePolicy {
     /// Leave the segment unchanged.
     Abort,
     /// Copy the other frames. The caller skips the remaining damage.
@@ -64,14 +64,14 @@ impl<D: Disk> Log<D> {
         let _guards = (
             self.without_compaction().await,
             self.shared.device_gate.enter().await,
-            self.shared.changes.enter().await,
+            self.shared.changes_gate.enter().await,
         );
         self.begin_repair(|end| end).await?;
         drop(draining);
-        let _unprepared = self.shared.ahead.enter().await;
+        let _prealloc_guard = self.shared.prealloc_gate.enter().await;
         let mut copied = BTreeMap::new();
         let rebuilt = self
-            .rebuild_segments(source, Unavailable::Abort, &mut copied)
+            .rebuild_segments(source, MissingFramePolicy::Abort, &mut copied)
             .await;
         if copied.is_empty() {
             self.end_truncation();
@@ -103,30 +103,30 @@ impl<D: Disk> Log<D> {
     pub(super) async fn rebuild_segments(
         &self,
         source: &dyn ReplicaSource,
-        unavailable: Unavailable,
+        policy: MissingFramePolicy,
         copied: &mut BTreeMap<Offset, u64>,
     ) -> Result<(), DiskError> {
         self.remove_merged().await?;
         let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
         // The active segment comes first: recovery would stop a working log at damage there.
         let mut damaged = self.damaged_segments().await?;
-        if unavailable == Unavailable::LeaveGap {
+        if policy == MissingFramePolicy::LeaveGap {
             // The caller skips all damage, also beyond the place where recovery has stopped.
             damaged.extend(self.unreached_damage().await?);
         }
         for (base, end) in damaged.into_iter().rev() {
             let temp_path = dir.join(clean_name(base));
             let file = self.create_temporary(&temp_path).await?;
-            let built = SegmentBuilder::new(self, source, unavailable, file, base)
+            let built = SegmentBuilder::new(self, source, policy, file, base)
                 .build(end)
                 .await;
             let Ok(Some((first, bytes))) = built else {
                 // Recovery removes a file that remains.
                 let _ = disk.remove_file(&temp_path).await;
                 built?;
-                match unavailable {
-                    Unavailable::Abort => break,
-                    Unavailable::LeaveGap => continue,
+                match policy {
+                    MissingFramePolicy::Abort => break,
+                    MissingFramePolicy::LeaveGap => continue,
                 }
             };
             let is_last = self.is_latched() && self.segment_files().await?.last() == Some(&base);
@@ -174,7 +174,7 @@ impl<D: Disk> Log<D> {
             }
         } else if let Some(last) = last.filter(|it| !it.is_sealed() && it.end > it.base) {
             let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
-            let file = self.file(last.base, crate::files::Use::Read).await?;
+            let file = self.file(last.base, crate::files::AccessMode::Read).await?;
             let scanned = storage
                 .scan_readable(&file, seed, last.base, None, |_, _| {})
                 .await?;
@@ -230,7 +230,7 @@ impl<D: Disk> Log<D> {
 struct SegmentBuilder<'a, D: Disk> {
     log: &'a Log<D>,
     source: &'a dyn ReplicaSource,
-    unavailable: Unavailable,
+    policy: MissingFramePolicy,
     file: D::File,
     rewriter: Rewriter,
     base: Offset,
@@ -244,7 +244,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
     fn new(
         log: &'a Log<D>,
         source: &'a dyn ReplicaSource,
-        unavailable: Unavailable,
+        policy: MissingFramePolicy,
         file: D::File,
         base: Offset,
     ) -> Self {
@@ -262,7 +262,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         Self {
             log,
             source,
-            unavailable,
+            policy,
             file,
             rewriter,
             base,
@@ -294,7 +294,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             .filter(|it| it.base_offset == end)
             .map(|it| it.leader_epoch);
         if !self.fill_to(end, following).await?
-            || self.unavailable == Unavailable::LeaveGap && self.copied == 0
+            || self.policy == MissingFramePolicy::LeaveGap && self.copied == 0
         {
             return Ok(None);
         }
@@ -318,11 +318,11 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             let upper_anchor = self.log.epoch_at(last).map(|epoch| (last, epoch));
             let upper_anchor = upper_anchor.or(following.map(|epoch| (end, epoch)));
             let lower = start.0.checked_sub(1).map(Offset).zip(self.last_epoch());
-            let attempts = match (upper_anchor, self.unavailable) {
-                (Some(_), Unavailable::Abort) => vec![(upper_anchor, Replicas::Any)],
-                (None, Unavailable::Abort) => vec![(lower, Replicas::Complete)],
+            let attempts = match (upper_anchor, self.policy) {
+                (Some(_), MissingFramePolicy::Abort) => vec![(upper_anchor, Replicas::Any)],
+                (None, MissingFramePolicy::Abort) => vec![(lower, Replicas::Complete)],
                 // The later frames may never have reached another replica.
-                (_, Unavailable::LeaveGap) => {
+                (_, MissingFramePolicy::LeaveGap) => {
                     vec![
                         (upper_anchor.or(lower), Replicas::Any),
                         (lower, Replicas::Any),
@@ -347,7 +347,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             if self.next == start {
                 self.rewriter.leave_gap();
                 self.next = end;
-                return Ok(self.unavailable == Unavailable::LeaveGap);
+                return Ok(self.policy == MissingFramePolicy::LeaveGap);
             }
         }
         Ok(true)
@@ -439,14 +439,14 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
     /// mixing their frames could bring back a deleted key. That is accepted only to avoid a loss.
     fn may_revive_keys(&self, header: &FrameHeader) -> bool {
         let state = self.log.shared.state.borrow();
-        let appended = match header.record_count {
+        let appended_at = match header.record_count {
             // A merged frame has the time of its last part.
             0 => self.previous.map_or(Timestamp(0), |it| it.append_timestamp),
             _ => header.append_timestamp,
         };
-        self.unavailable == Unavailable::Abort
+        self.policy == MissingFramePolicy::Abort
             && state.settings.cleanup_policy.compacts()
-            && state.clock.0.abs_diff(appended.0) >= state.settings.delete_retention_ms
+            && state.clock.0.abs_diff(appended_at.0) >= state.settings.delete_retention_ms
     }
 
     async fn add(&mut self, frame: &Frame<'_>) -> Result<(), DiskError> {

@@ -9,10 +9,10 @@ mod checkpoint;
 mod files;
 mod skip_damage;
 
-use super::repair::Scanned;
+use super::repair::ScanResult;
 use super::seal::SegmentEnd;
 use super::set_aside::TruncationBackup;
-use super::state::Recovered;
+use super::state::RecoveredLog;
 use super::unreadable::PartialRead;
 use crate::Latch;
 use crate::appender::{Appender, LogPosition};
@@ -83,7 +83,7 @@ pub(crate) async fn recover<D: Disk>(
     now: Timestamp,
     is_tiered: bool,
     repair_plan: Option<RepairPlan>,
-) -> Result<(Recovered<D>, RecoveryReport), DiskError> {
+) -> Result<(RecoveredLog<D>, RecoveryReport), DiskError> {
     storage.disk.create_dir_all(dir).await?;
     let mut recovery = Recovery {
         storage,
@@ -276,7 +276,7 @@ impl<D: Disk> Recovery<'_, D> {
                     last_valid_write = write;
                     segment.add_frame(at, frame);
                     epochs.assign(frame.epoch, frame.base);
-                    if let Some(aborted) = producers.follow(frame) {
+                    if let Some(aborted) = producers.apply_frame(frame) {
                         segment.add_aborted(aborted);
                     }
                     producers.confirm_below(frame.next);
@@ -286,7 +286,7 @@ impl<D: Disk> Recovery<'_, D> {
                 }
             })
             .await?;
-        self.report.scanned += scanned.scanner.position().0;
+        self.report.scanned_bytes += scanned.scanner.position().0;
         self.log_start_seen = self.log_start_seen.max(log_start);
         self.last_valid_write = last_valid_write;
         self.last_file_len = scanned.file_len;
@@ -311,7 +311,7 @@ impl<D: Disk> Recovery<'_, D> {
         &self,
         file: &D::File,
         role: Role,
-        scanned: &Scanned,
+        scanned: &ScanResult,
         truncation: Truncation,
     ) -> Result<Finding, DiskError> {
         let mut trailing = self
@@ -338,7 +338,7 @@ impl<D: Disk> Recovery<'_, D> {
         let (end, data_end) = (self.segments[n].end, self.segments[n].data_end);
         match decide(finding) {
             Decision::Keep => Ok(()),
-            Decision::Cut => self.cut(n).await,
+            Decision::Truncate => self.truncate_torn_write(n).await,
             Decision::Reseal => self.reseal(n, epochs, producers).await,
             Decision::Reject => {
                 let reason = match finding.trailing.is_unreadable {
@@ -351,7 +351,7 @@ impl<D: Disk> Recovery<'_, D> {
         }
     }
 
-    async fn cut(&mut self, n: usize) -> Result<(), DiskError> {
+    async fn truncate_torn_write(&mut self, n: usize) -> Result<(), DiskError> {
         if is_planted(Planted::WrongTruncation) && self.start.truncate_to.is_none() {
             let (offset, position) = self.last_valid_write;
             self.segments[n].roll_back(offset, position);
@@ -359,8 +359,10 @@ impl<D: Disk> Recovery<'_, D> {
         let (base, end) = (self.segments[n].base, self.segments[n].data_end);
         let file = self.open(base, OpenMode::Write(Durability::OnSync)).await?;
         let tail = self.storage.read_tail_block(&file, end).await?;
-        self.storage.cut(&file, end, &tail).await?;
-        self.report.cut = Some(end.0);
+        self.storage
+            .truncate_segment_file(&file, end, &tail)
+            .await?;
+        self.report.truncated_at = Some(end.0);
         self.add_note(format!(
             "{}: truncated at {end}; the removed data was not yet durable",
             segment_name(base)
@@ -382,8 +384,8 @@ impl<D: Disk> Recovery<'_, D> {
             .take()
             .map(Rc::unwrap_or_clone)
             .unwrap_or_default();
-        let closing = SegmentEndState::new(epochs, producers);
-        let end = SegmentEnd::new(segment, index, &closing, self.now, self.seed);
+        let end_state = SegmentEndState::new(epochs, producers);
+        let end = SegmentEnd::new(segment, index, &end_state, self.now, self.seed);
         segment.stage = end.stage();
         let base = segment.base;
         let file = self.open(base, OpenMode::Write(Durability::OnSync)).await?;
@@ -414,7 +416,7 @@ impl<D: Disk> Recovery<'_, D> {
     async fn finish(
         mut self,
         (epochs, producers): ReplayState,
-    ) -> Result<(Recovered<D>, RecoveryReport), DiskError> {
+    ) -> Result<(RecoveredLog<D>, RecoveryReport), DiskError> {
         let first = self
             .segments
             .front()
@@ -424,7 +426,7 @@ impl<D: Disk> Recovery<'_, D> {
             self.drop_all_below(local_start);
             self.clean_up().await?;
         }
-        let end = self.end().await?;
+        let end = self.append_position().await?;
         let local_start = local_start.min(end.0.offset);
         let declared_start = self.start.log_start.max(self.log_start_seen);
         let log_start = match &mut self.start.tier {
@@ -436,7 +438,7 @@ impl<D: Disk> Recovery<'_, D> {
         };
         let limit = self.storage.limits.append_buffer_bytes;
         let disk = self.storage.disk.clone();
-        let recovered = Recovered {
+        let recovered = RecoveredLog {
             appender: Appender::new(disk, self.seed, limit, end.0, end.1),
             segments: self.segments,
             epochs,
@@ -514,7 +516,7 @@ impl<D: Disk> Recovery<'_, D> {
     }
 
     /// Returns the append position and the contents of its device block up to that position.
-    async fn end(&self) -> Result<(LogPosition, Vec<u8>), DiskError> {
+    async fn append_position(&self) -> Result<(LogPosition, Vec<u8>), DiskError> {
         let deleted = self.start.deleted.as_ref().map_or(Offset::ZERO, |d| d.end);
         let Some(last) = self.segments.back() else {
             let offset = self

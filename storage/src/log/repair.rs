@@ -17,7 +17,7 @@ use std::path::Path;
 /// The read size of a scan, large enough for full device throughput.
 const SCAN_READ_LEN: usize = 1 << 20;
 
-/// Returns a read size of at most `max` for the `remaining` remaining bytes, so that a small log uses a
+/// Returns a read size of at most `max` for the `remaining` bytes, so that a small log uses a
 /// small buffer.
 fn read_len(max: usize, remaining: u64) -> usize {
     let remaining = usize::try_from(remaining).unwrap_or(max);
@@ -25,7 +25,7 @@ fn read_len(max: usize, remaining: u64) -> usize {
 }
 
 /// The result of scanning a segment.
-pub(crate) struct Scanned {
+pub(crate) struct ScanResult {
     /// The scanner, positioned after the last valid item.
     pub(crate) scanner: Scanner,
     pub(crate) stop: Stop,
@@ -75,7 +75,7 @@ impl<D: Disk> Shared<D> {
         base: Offset,
         limit: Option<Offset>,
         visit: impl FnMut(Position, &Item),
-    ) -> Result<Scanned, DiskError> {
+    ) -> Result<ScanResult, DiskError> {
         let mut scanned = self.scan_readable(file, seed, base, limit, visit).await?;
         scanned.read_error.take().map_or(Ok(scanned), Err)
     }
@@ -88,7 +88,7 @@ impl<D: Disk> Shared<D> {
         base: Offset,
         limit: Option<Offset>,
         mut visit: impl FnMut(Position, &Item),
-    ) -> Result<Scanned, DiskError> {
+    ) -> Result<ScanResult, DiskError> {
         let file_len = file.len().await?;
         let mut scanner = Scanner::new(seed, base);
         let (mut window, mut read_to, mut read_error) = (Vec::new(), 0, None);
@@ -118,7 +118,7 @@ impl<D: Disk> Shared<D> {
                 }
                 Step::Stop(stop) => stop,
             };
-            return Ok(Scanned {
+            return Ok(ScanResult {
                 scanner,
                 stop,
                 limited,
@@ -128,45 +128,45 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Examines the rest of the file after `from`.
+    /// Examines the rest of the file after `scanner`.
     pub(crate) async fn examine_remainder(
         &self,
         file: &D::File,
         seed: u32,
-        from: &Scanner,
+        scanner: &Scanner,
     ) -> Result<TrailingData, DiskError> {
         const { assert!(TrailingData::OVERLAP <= BLOCK_LEN) };
         let (len, mut trailing) = (file.len().await?, TrailingData::default());
-        let mut at = from.position().block_floor();
+        let mut at = scanner.position().block_floor();
         while at.0 < len {
             let chunk_len = read_len(SCAN_READ_LEN + BLOCK_LEN, len - at.0);
             let PartialRead { page, error } = self.read_partial(file, at.0, chunk_len).await?;
             trailing.is_unreadable |= error.is_some();
-            let skip = if at < from.position() {
-                from.position().in_block()
+            let skip = if at < scanner.position() {
+                scanner.position().in_block()
             } else {
                 0
             };
             let bytes = page.as_ref().get(skip..).unwrap_or_default();
-            trailing.inspect(bytes, at.plus(skip), seed, from.expected());
+            trailing.inspect(bytes, at.plus(skip), seed, scanner.expected());
             at = at.plus(SCAN_READ_LEN);
         }
         Ok(trailing)
     }
 
     /// Finds the first item after a stopped scan that can continue the log, and returns its
-    /// position and offset. `min` is the log's epoch where the scan stopped. `end`, if known, is
+    /// position and offset. `min_epoch` is the log's epoch where the scan stopped. `end`, if known, is
     /// an upper bound on the offsets.
     pub(crate) async fn find_next(
         &self,
         file: &D::File,
         seed: u32,
-        stopped: &Scanner,
-        min: LeaderEpoch,
+        scanner: &Scanner,
+        min_epoch: LeaderEpoch,
         end: Option<Offset>,
     ) -> Result<Option<(Position, Offset)>, DiskError> {
-        let (len, from) = (file.len().await?, stopped.position());
-        let is_write_start = !stopped.is_in_write();
+        let (len, from) = (file.len().await?, scanner.position());
+        let is_write_start = !scanner.is_in_write();
         let mut at = from.block_floor();
         while at.0 < len {
             let page = file.read_at(at.0, SCAN_READ_LEN + BLOCK_LEN).await?;
@@ -180,9 +180,9 @@ impl<D: Disk> Shared<D> {
                 else {
                     continue;
                 };
-                let offsets = stopped.expected()..candidate.base;
-                let continues = candidate.base >= stopped.expected()
-                    && candidate.epoch >= min
+                let offsets = scanner.expected()..candidate.base;
+                let continues = candidate.base >= scanner.expected()
+                    && candidate.epoch >= min_epoch
                     && end.is_none_or(|end| candidate.next <= end)
                     && Damage::fits(position.since(from), &offsets, is_write_start);
                 if continues
@@ -234,7 +234,7 @@ impl<D: Disk> Shared<D> {
 
     /// Durably truncates a segment file at `end`. The last block is rewritten as `tail` followed by
     /// zeros.
-    pub(crate) async fn cut(
+    pub(crate) async fn truncate_segment_file(
         &self,
         file: &D::File,
         end: Position,
@@ -261,7 +261,7 @@ impl<D: Disk> Shared<D> {
 
     /// Runs the [`crate::LayoutUpgrade`], if there is one.
     pub(crate) async fn upgrade_layout(&self, is_held: bool) -> Result<(), DiskError> {
-        let Some(upgrade) = self.before_tiering.borrow().clone() else {
+        let Some(upgrade) = self.layout_upgrade.borrow().clone() else {
             return Ok(());
         };
         upgrade(is_held).await.map_err(|source| DiskError {

@@ -4,7 +4,7 @@
 use super::Log;
 use super::compact::{EarlyExit, PassState};
 use super::seal::SegmentEnd;
-use crate::compaction::{Compacted, FrameCleaner, RewriteContext, Rewriter};
+use crate::compaction::{CompactionResult, FrameCleaner, RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
 use crate::layout::clean_name;
 use crate::planted::{Planted, is_planted};
@@ -24,16 +24,16 @@ impl<D: Disk> Log<D> {
     pub(super) async fn rewrite(
         &self,
         sources: &[Segment],
-        work: &mut PassState,
-        done: &mut Compacted,
+        pass: &mut PassState,
+        result: &mut CompactionResult,
     ) -> Result<usize, EarlyExit> {
-        let name = self.shared.dir.join(clean_name(sources[0].base));
+        let temp_path = self.shared.dir.join(clean_name(sources[0].base));
         let disk = &self.shared.storage.disk;
-        let file = self.create_temporary(&name).await?;
-        let written = match self.write_new(&file, sources, work).await {
+        let file = self.create_temporary(&temp_path).await?;
+        let written = match self.write_new(&file, sources, pass).await {
             Ok((count, segment, removed)) => {
                 drop(file);
-                let replaced = self.replace(&sources[..count], segment.clone(), work).await;
+                let replaced = self.replace(&sources[..count], segment.clone(), pass).await;
                 replaced.map(|()| (count, segment, removed))
             }
             Err(early_exit) => Err(early_exit),
@@ -42,15 +42,15 @@ impl<D: Disk> Log<D> {
             Ok(written) => written,
             Err(early_exit) => {
                 // If the removal also fails, the next pass or recovery removes the file.
-                let _ = disk.remove_file(&name).await;
+                let _ = disk.remove_file(&temp_path).await;
                 return Err(early_exit);
             }
         };
-        done.segments_before += count;
-        done.segments_after += 1;
-        done.bytes_before += sources[..count].iter().map(Segment::bytes).sum::<u64>();
-        done.bytes_after += segment.bytes();
-        done.records_removed += removed;
+        result.segments_before += count;
+        result.segments_after += 1;
+        result.bytes_before += sources[..count].iter().map(Segment::bytes).sum::<u64>();
+        result.bytes_after += segment.bytes();
+        result.records_removed += removed;
         Ok(count)
     }
 
@@ -72,18 +72,18 @@ impl<D: Disk> Log<D> {
         &self,
         file: &D::File,
         sources: &[Segment],
-        work: &mut PassState,
+        pass: &mut PassState,
     ) -> Result<(usize, Segment, u64), EarlyExit> {
-        let (header_state, limit) = {
+        let (context, limit) = {
             let state = self.shared.state.borrow();
-            let header_state = RewriteContext {
+            let context = RewriteContext {
                 seed: state.seed,
                 log_start: state.log_start,
                 now: state.clock,
             };
-            (header_state, state.settings.segment_bytes)
+            (context, state.settings.segment_bytes)
         };
-        let mut rewriter = Rewriter::new(&sources[0], header_state, Arc::clone(&work.aborted));
+        let mut rewriter = Rewriter::new(&sources[0], context, Arc::clone(&pass.aborted));
         let (mut count, mut read) = (0, 0);
         'sources: for source in sources {
             if count > 0 && expected_len(rewriter.len(), read, source.data_end.0) > limit {
@@ -95,20 +95,20 @@ impl<D: Disk> Log<D> {
             let before = || {
                 (
                     rewriter.clone(),
-                    work.cleaner.idle_processor().open_transactions.clone(),
+                    pass.cleaner.idle_processor().open_transactions.clone(),
                 )
             };
             let rollback_point = (count > 0).then(before);
             let mut cursor = self.segment_cursor(source).await?;
             while let Some(frame) = cursor.next().await? {
                 let filtered = self
-                    .process_frame(&frame, &mut work.cleaner, FrameCleaner::pass)
+                    .process_frame(&frame, &mut pass.cleaner, FrameCleaner::filter_frame)
                     .await?;
-                rewriter.add(&frame, &filtered, &work.batches);
+                rewriter.add(&frame, &filtered, &pass.batches);
                 if rewriter.len() > limit
                     && let Some(rollback_point) = rollback_point
                 {
-                    (rewriter, work.cleaner.idle_processor().open_transactions) = rollback_point;
+                    (rewriter, pass.cleaner.idle_processor().open_transactions) = rollback_point;
                     break 'sources;
                 }
                 if let Some(blocks) = rewriter.take(WRITE_LEN) {
@@ -124,16 +124,16 @@ impl<D: Disk> Log<D> {
             segment.end == last.end,
             "a log that is compacted has no gaps"
         );
-        let closing = self.read_closing_state(last).await?;
+        let end_state = self.read_end_state(last).await?;
         let Stage::Sealed { sealed_at, .. } = last.stage else {
             panic!("only sealed segments are compacted");
         };
-        segment.compacted_to = work.covered_to.min(segment.end);
+        segment.compacted_to = pass.covered_to.min(segment.end);
         segment.version = sources[0].version + 1;
         segment.has_file = true;
         let index = segment.index.take().map(Rc::unwrap_or_clone);
         let index = index.unwrap_or_default();
-        let end = SegmentEnd::new(&segment, index, &closing, sealed_at, header_state.seed);
+        let end = SegmentEnd::new(&segment, index, &end_state, sealed_at, context.seed);
         end.write(&self.shared.storage, file).await?;
         segment.stage = end.stage();
         Ok((count, segment, removed))
@@ -158,9 +158,9 @@ impl<D: Disk> Log<D> {
         &self,
         sources: &[Segment],
         new: Segment,
-        work: &PassState,
+        pass: &PassState,
     ) -> Result<(), EarlyExit> {
-        let _guard = self.shared.changes.enter().await;
+        let _guard = self.shared.changes_gate.enter().await;
         // Retention may have deleted the first sources.
         if !sources
             .iter()
@@ -169,7 +169,7 @@ impl<D: Disk> Log<D> {
             return Err(EarlyExit::Interrupted);
         }
         // A replica that needs tombstones of this segment has subscribed meanwhile.
-        if self.shared.tombstones_from.get() < work.tombstones_from.min(new.end) {
+        if self.shared.tombstones_from.get() < pass.tombstones_from.min(new.end) {
             return Err(EarlyExit::Interrupted);
         }
         let (storage, base, end) = (&self.shared.storage, new.base, new.end);
@@ -180,8 +180,8 @@ impl<D: Disk> Log<D> {
             }
         }
         self.shared.state.borrow_mut().replacing = Some(base..new.end);
-        let name = self.shared.dir.join(clean_name(base));
-        let renamed = storage.disk.rename(&name, &self.path(base)).await;
+        let temp_path = self.shared.dir.join(clean_name(base));
+        let renamed = storage.disk.rename(&temp_path, &self.path(base)).await;
         {
             let mut state = self.shared.state.borrow_mut();
             state.replacing = None;
@@ -210,7 +210,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Removes the files of merged segments, after making the compacted segments' names durable.
-    /// The caller must hold the `changes` gate.
+    /// The caller must hold `changes_gate`.
     pub(super) async fn remove_merged(&self) -> Result<(), DiskError> {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
         if self.shared.state.borrow().merged.is_empty() {

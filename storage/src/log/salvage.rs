@@ -162,11 +162,16 @@ impl<D: Disk> Log<D> {
         target_bytes: usize,
     ) -> Result<VecDeque<(FrameHeader, Vec<u8>)>, DiskError> {
         let (id, mut found) = (self.shared.id, VecDeque::new());
-        let Some(journal) = self.shared.storage.journal().filter(|it| it.has(id)) else {
+        let Some(journal) = self
+            .shared
+            .storage
+            .journal()
+            .filter(|it| it.has_needed_runs(id))
+        else {
             return Ok(found);
         };
         let (mut next, mut len) = (offsets.start, 0);
-        let _reading = journal.lock_for_read(id).await;
+        let _read_guard = journal.lock_for_read(id).await;
         for run in journal.runs_of(id, self.generation()) {
             if run.run.next <= next || run.run.base >= offsets.end || len >= target_bytes {
                 continue;

@@ -25,7 +25,7 @@ impl<D: Disk> Log<D> {
         let Some(first) = self.block_range(from) else {
             return Ok((from < self.local_start()).then_some((from, 0)));
         };
-        let blocks = self.extended(first, len);
+        let blocks = self.extend_range(first, len);
         Ok(match self.load(&blocks).await? {
             Some(stretch) => {
                 let end = stretch.runs.last().map(|run| run.next);

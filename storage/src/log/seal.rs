@@ -4,7 +4,7 @@
 use super::Log;
 use super::state::Spare;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
-use crate::files::Use;
+use crate::files::AccessMode;
 use crate::footer::{Footer, Trailer};
 use crate::index::Index;
 use crate::layout::segment_name;
@@ -26,14 +26,14 @@ impl SegmentEnd {
     pub(super) fn new(
         segment: &Segment,
         mut index: Index,
-        closing: &SegmentEndState,
+        end_state: &SegmentEndState,
         now: Timestamp,
         seed: u32,
     ) -> Self {
-        index.transactions.close(closing.open_from);
-        let epochs = closing.epochs.clone();
+        index.transactions.close(end_state.open_from);
+        let epochs = end_state.epochs.clone();
         let last_epoch = epochs.latest().unwrap_or_default();
-        let producers = closing.producers.clone();
+        let producers = end_state.producers.clone();
         let (base, next) = (segment.base, segment.end);
         let footer = Footer {
             base,
@@ -131,7 +131,7 @@ impl<D: Disk> Log<D> {
             let segment = state
                 .segment(base)
                 .expect("an unsealed segment is never removed");
-            let Stage::Closed(closing) = &segment.stage else {
+            let Stage::Closed(end_state) = &segment.stage else {
                 panic!("a segment is closed before it is sealed");
             };
             assert!(
@@ -139,10 +139,10 @@ impl<D: Disk> Log<D> {
                 "a footer follows frames that are durable in its file"
             );
             let index = segment.index.as_deref().cloned().unwrap_or_default();
-            SegmentEnd::new(segment, index, closing, state.clock, state.seed)
+            SegmentEnd::new(segment, index, end_state, state.clock, state.seed)
         };
-        let _unprepared = self.shared.ahead.enter().await;
-        let file = self.file(base, Use::WriteOnSync).await?;
+        let _prealloc_guard = self.shared.prealloc_gate.enter().await;
+        let file = self.file(base, AccessMode::WriteOnSync).await?;
         end.write(&self.shared.storage, &*file).await?;
         drop(file);
         self.shared.storage.files.close(self.key(base));
@@ -152,10 +152,10 @@ impl<D: Disk> Log<D> {
             .expect("an unsealed segment is never removed");
         segment.stage = end.stage();
         let next = segment.end;
-        state.appender.sealed_before(next);
+        state.appender.mark_sealed_before(next);
         drop(state);
-        let is_outgrown = self.expired().segments > 0;
-        self.shared.state.borrow_mut().exceeds_retention_size = is_outgrown;
+        let exceeds_retention = self.expired().segments > 0;
+        self.shared.state.borrow_mut().exceeds_retention_size = exceeds_retention;
         Ok(())
     }
 
@@ -163,7 +163,7 @@ impl<D: Disk> Log<D> {
     async fn create_file(&self, base: Offset) -> Result<(), DiskError> {
         let storage = &self.shared.storage;
         let path = self.path(base);
-        let _unprepared = self.shared.ahead.enter().await;
+        let _prealloc_guard = self.shared.prealloc_gate.enter().await;
         // A write that failed on a full disk may have left a file of this name open. Data written
         // to that handle would be lost when the file is replaced.
         storage.files.close(self.key(base));

@@ -36,8 +36,8 @@ impl TransactionMode {
 
     const fn transactions(self) -> Transactions {
         match self {
-            Self::Plain => Transactions::Refused,
-            Self::InTransaction(_) => Transactions::Served,
+            Self::Plain => Transactions::Rejected,
+            Self::InTransaction(_) => Transactions::Accepted,
         }
     }
 }
@@ -59,17 +59,17 @@ impl ProducerInput<'_> {
         seed: u32,
         limits: &ProduceLimits,
         now: Timestamp,
-        terms: TransactionMode,
+        mode: TransactionMode,
     ) -> Result<ProducedFrame<'r>, ProduceError> {
-        let terms = terms.transactions();
+        let mode = mode.transactions();
         match self {
             Self::Frame(chunks) => {
                 gather(buffer, chunks);
-                ProducedFrame::check_with(buffer, seed, limits, now, terms)
+                ProducedFrame::check_with(buffer, seed, limits, now, mode)
             }
             Self::Batch(chunks) => {
                 let batch_len = gather(&mut buffer[FRAME_HEADER_LEN..], chunks);
-                ProducedFrame::check_batch_with(buffer, batch_len, seed, limits, now, terms)
+                ProducedFrame::check_batch_with(buffer, batch_len, seed, limits, now, mode)
             }
         }
     }

@@ -75,7 +75,7 @@ impl<D: Disk> Log<D> {
         if backup.from >= backup.to || self.backups().contains(&backup) {
             return Ok(None);
         }
-        let _guard = self.shared.changes.enter().await;
+        let _guard = self.shared.changes_gate.enter().await;
         let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
         let temp_path = dir.join(TEMPORARY_FILE);
         let file = self.create_temporary(&temp_path).await?;

@@ -4,7 +4,7 @@
 mod append;
 
 use super::last_block::BoundaryFrame;
-use super::relocate::Writes;
+use super::relocate::PauseState;
 use super::set_aside::TruncationBackup;
 use super::tiers::Tiering;
 use crate::Latch;
@@ -35,7 +35,7 @@ const FULL_PROBE_MS: i64 = 25;
 const REMOVAL_RETRY_MS: i64 = 10_000;
 
 /// The number of read end offsets remembered to detect sequential readers.
-const READERS: usize = 8;
+const MAX_READ_ENDS: usize = 8;
 
 /// A spare file, named after its former base offset.
 pub(crate) struct Spare {
@@ -63,7 +63,7 @@ pub(crate) struct State<D: Disk> {
     /// See [`StartFile::generation`].
     pub(crate) generation: u32,
     /// Reports the log's progress to the journal, so that it can release runs.
-    pub(crate) mark: Option<Arc<LogProgress>>,
+    pub(crate) journal_progress: Option<Arc<LogProgress>>,
     /// Whether the generation is unknown because the log-start file is damaged.
     pub(crate) has_lost_generation: bool,
     pub(crate) latch: Option<Latch>,
@@ -80,7 +80,7 @@ pub(crate) struct State<D: Disk> {
     /// The segment, offset and position at which the last read of a damaged log's files ended.
     pub(super) salvage_cursor: Option<(Offset, Offset, Position)>,
     /// The clock when the log was opened.
-    opened: Timestamp,
+    opened_at: Timestamp,
     /// Whether a write failed on a full disk, so that its remains must be truncated before the next
     /// write.
     pub(crate) needs_repair: bool,
@@ -128,7 +128,7 @@ pub(crate) struct State<D: Disk> {
     pub(super) boundary: Option<BoundaryFrame>,
     /// The boundary frame of the last write, while its last block is deferred.
     pub(super) deferred: Option<BoundaryFrame>,
-    pub(crate) writes: Writes,
+    pub(crate) writes: PauseState,
     pub(crate) space: Space,
     pub(crate) spares: Vec<Spare>,
     /// The latest time that any caller has passed in. It never decreases.
@@ -144,7 +144,7 @@ pub(crate) struct State<D: Disk> {
 }
 
 /// The result of recovery.
-pub(crate) struct Recovered<D: Disk> {
+pub(crate) struct RecoveredLog<D: Disk> {
     pub(crate) appender: Appender<D>,
     pub(crate) segments: VecDeque<Segment>,
     pub(crate) epochs: LeaderEpochs,
@@ -168,7 +168,7 @@ impl<D: Disk> State<D> {
         epoch: LeaderEpoch,
         settings: Rc<TopicSettings>,
         storage: &Shared<D>,
-        recovered: Recovered<D>,
+        recovered: RecoveredLog<D>,
         now: Timestamp,
     ) -> Self {
         let epoch = recovered
@@ -199,7 +199,7 @@ impl<D: Disk> State<D> {
             deleted: recovered.deleted,
             tiering: Tiering::default(),
             generation: recovered.generation,
-            mark: None,
+            journal_progress: None,
             has_lost_generation: recovered.has_lost_generation,
             latch: recovered.latch,
             has_gap: false,
@@ -208,7 +208,7 @@ impl<D: Disk> State<D> {
             lost: recovered.lost,
             backups: recovered.backups,
             salvage_cursor: None,
-            opened: now,
+            opened_at: now,
             needs_repair: false,
             probe_at: now,
             is_full_reported: false,
@@ -227,7 +227,7 @@ impl<D: Disk> State<D> {
             boundary: None,
             deferred: None,
             space: recovered.space,
-            writes: Writes::Running,
+            writes: PauseState::Running,
             spares: Vec::new(),
             clock: now,
             last_now: now,
@@ -251,7 +251,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Adopts the recovered state after a truncation.
-    pub(crate) fn replace(&mut self, recovered: Recovered<D>) {
+    pub(crate) fn replace(&mut self, recovered: RecoveredLog<D>) {
         self.truncating = None;
         self.acked_floor = recovered.appender.durable();
         self.reserved_end = Offset::ZERO;
@@ -298,8 +298,8 @@ impl<D: Disk> State<D> {
     pub(crate) fn latch_permanently(&mut self, reason: &str) {
         if matches!(self.latch, None | Some(Latch::Full)) {
             self.latch = Some(Latch::Failed(reason.into()));
-            if let Some(mark) = &self.mark {
-                mark.stuck();
+            if let Some(progress) = &self.journal_progress {
+                progress.mark_stuck();
             }
         }
     }
@@ -358,7 +358,7 @@ impl<D: Disk> State<D> {
             self.retry_removal_at = self.retry_removal_at.min(add_ms(now, REMOVAL_RETRY_MS));
             self.unsynced_since = self.unsynced_since.map(|since| since.min(now));
             for frame in self.boundary.iter_mut().chain(&mut self.deferred) {
-                frame.accepted = frame.accepted.min(now);
+                frame.accepted_at = frame.accepted_at.min(now);
             }
         }
         self.last_now = now;
@@ -397,7 +397,7 @@ impl<D: Disk> State<D> {
 
     /// Completes the write in flight. `durable` is whether the write itself made the frames durable
     /// in the log.
-    pub(crate) fn written(&mut self, durable: bool) {
+    pub(crate) fn complete_write(&mut self, durable: bool) {
         let write = self.appender.complete();
         self.space
             .record_write(write.at, write.end.block_ceil().since(write.at));
@@ -408,9 +408,9 @@ impl<D: Disk> State<D> {
         if durable {
             self.mark_synced(write.next);
         } else if is_planted(Planted::JournalReleasedUnsynced)
-            && let Some(mark) = &self.mark
+            && let Some(progress) = &self.journal_progress
         {
-            mark.mark_flushed(write.next);
+            progress.mark_flushed(write.next);
         }
     }
 
@@ -418,8 +418,8 @@ impl<D: Disk> State<D> {
     pub(crate) fn mark_synced(&mut self, end: Offset) {
         self.appender.advance_in_log(end);
         self.producers.confirm_below(self.appender.durable());
-        if let Some(mark) = &self.mark {
-            mark.mark_flushed(end);
+        if let Some(progress) = &self.journal_progress {
+            progress.mark_flushed(end);
         }
         self.reapply_commit();
         if end == self.appender.written().offset {
@@ -428,7 +428,7 @@ impl<D: Disk> State<D> {
             self.unsynced_since = self.appender.has_pending().then_some(since);
         } else if let Some(frame) = self.deferred {
             self.unsynced_bytes = self.appender.written().position.since(frame.position) as u64;
-            self.unsynced_since = Some(frame.accepted);
+            self.unsynced_since = Some(frame.accepted_at);
         }
     }
 
@@ -504,7 +504,7 @@ impl<D: Disk> State<D> {
 
     /// Whether `lost` was skipped since the log was opened and has not been deleted by retention.
     pub(crate) fn reports_loss(&self, lost: &LostRange) -> bool {
-        lost.skipped >= self.opened && lost.to > self.log_start
+        lost.skipped_at >= self.opened_at && lost.to > self.log_start
     }
 
     /// Returns the next offset after `from` at which a lost range starts or ends.
@@ -518,12 +518,12 @@ impl<D: Disk> State<D> {
 
     /// Returns the highest offset that is in range for a consumer.
     pub(crate) fn range_end(&self) -> Offset {
-        self.ack_end().min(self.truncating())
+        self.ack_end().min(self.truncation_limit())
     }
 
     /// Returns the highest offset that is in range for a follower.
     pub(crate) fn streamable_range_end(&self) -> Offset {
-        self.streamable_end().min(self.truncating())
+        self.streamable_end().min(self.truncation_limit())
     }
 
     /// Whether a truncation is in progress and can still complete.
@@ -531,7 +531,7 @@ impl<D: Disk> State<D> {
         self.truncating.is_some() && matches!(self.latch, None | Some(Latch::Full))
     }
 
-    fn truncating(&self) -> Offset {
+    fn truncation_limit(&self) -> Offset {
         self.truncating.unwrap_or(Offset(u64::MAX))
     }
 
@@ -578,7 +578,7 @@ impl<D: Disk> State<D> {
         let index = self.read_ends.iter().position(|&end| end == from);
         if let Some(at) = index {
             self.read_ends.remove(at);
-        } else if self.read_ends.len() == READERS {
+        } else if self.read_ends.len() == MAX_READ_ENDS {
             self.read_ends.pop_front();
         }
         self.read_ends.push_back(to);

@@ -163,7 +163,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the local start after any running eviction, or `None` if more may follow.
     pub async fn final_local_start(&self) -> Option<Offset> {
-        let _guard = self.shared.changes.enter().await;
+        let _guard = self.shared.changes_gate.enter().await;
         (!self.settings().tiers()).then(|| self.local_start())
     }
 
@@ -185,7 +185,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`DiskError`] if a footer cannot be read.
     pub async fn tiered_start(&self) -> Result<Option<TieredStart>, DiskError> {
-        let _guard = self.shared.changes.enter().await;
+        let _guard = self.shared.changes_gate.enter().await;
         let Some(at) = self.tiered_boundary() else {
             return Ok(None);
         };

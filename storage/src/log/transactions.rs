@@ -57,7 +57,7 @@ impl<D: Disk> Log<D> {
         chunks: &[Bytes],
         guard: Option<Guard>,
     ) -> Result<Appended, AppendError> {
-        self.append_sent(
+        self.append_input(
             now,
             ProducerInput::Frame(chunks),
             TransactionMode::InTransaction(guard),
@@ -75,7 +75,7 @@ impl<D: Disk> Log<D> {
         batch: &[Bytes],
         guard: Option<Guard>,
     ) -> Result<Appended, AppendError> {
-        self.append_sent(
+        self.append_input(
             now,
             ProducerInput::Batch(batch),
             TransactionMode::InTransaction(guard),
@@ -98,7 +98,7 @@ impl<D: Disk> Log<D> {
         marker: &TransactionMarker,
         version: TransactionFlow,
     ) -> Result<Appended, AppendError> {
-        self.appending(|state| state.append_marker(now, marker, version))
+        self.run_append(|state| state.append_marker(now, marker, version))
     }
 
     /// Checks a marker's epochs as [`Log::append_marker`] would.
@@ -196,7 +196,7 @@ impl<D: Disk> Log<D> {
         let Some(mut producers) = self.producers_before(segment.base).await? else {
             return Ok(None);
         };
-        Ok(self.follow(segment, &mut producers).await?)
+        Ok(self.apply_segment(segment, &mut producers).await?)
     }
 
     /// Rebuilds the producer state at the start of a segment from the last valid footer before it
@@ -217,7 +217,7 @@ impl<D: Disk> Log<D> {
             intermediate.push(segment);
         };
         for segment in intermediate.iter().rev() {
-            if self.follow(segment, &mut producers).await?.is_none() {
+            if self.apply_segment(segment, &mut producers).await?.is_none() {
                 return Ok(None);
             }
         }
@@ -256,7 +256,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Applies a segment's frames to `producers`, and returns the segment's transaction index.
-    async fn follow(
+    async fn apply_segment(
         &self,
         segment: &Segment,
         producers: &mut Producers,
@@ -269,7 +269,7 @@ impl<D: Disk> Log<D> {
         let storage = &self.shared.storage;
         let scanned = storage.scan(&file, seed, base, Some(end), |_, item| {
             if let Item::Frame(frame) = item {
-                if let Some(aborted) = producers.follow(frame) {
+                if let Some(aborted) = producers.apply_frame(frame) {
                     transactions.push(aborted);
                 }
                 producers.confirm_below(frame.next);
@@ -300,8 +300,8 @@ impl<D: Disk> State<D> {
         let frame = Frame::check_stored(&bytes, self.seed).expect("the frame was just built");
         let frame = FrameSummary::from_frame(&frame);
         self.appender.stage(bytes.len()).copy_from_slice(&bytes);
-        self.take(&frame);
-        self.producers.release(marker, version);
+        self.accept_staged(&frame);
+        self.producers.release_guards(marker, version);
         if self.latch == Some(Latch::Full) {
             self.latch = None;
         }

@@ -33,20 +33,20 @@ impl<D: Disk> Log<D> {
         let _guards = (
             self.without_compaction().await,
             self.shared.device_gate.enter().await,
-            self.shared.changes.enter().await,
+            self.shared.changes_gate.enter().await,
         );
         self.drain().await;
-        self.is_drained(before.as_ref())?;
+        self.check_drained(before.as_ref())?;
         self.check_truncation_offset(to)?;
         let to = self.frame_at(to).await?;
         // Frames may have been accepted meanwhile.
         self.drain().await;
-        self.is_drained(before.as_ref())?;
+        self.check_drained(before.as_ref())?;
         if to < self.accepted_end() {
             self.shared.state.borrow_mut().truncating = Some(to);
         }
         self.truncate_written().await.inspect_err(|_| {
-            if self.is_read_only().is_ok() {
+            if self.check_writable().is_ok() {
                 self.end_truncation();
             }
         })?;
@@ -86,9 +86,9 @@ impl<D: Disk> Log<D> {
         let _guards = (
             self.without_compaction().await,
             self.shared.device_gate.enter().await,
-            self.shared.changes.enter().await,
+            self.shared.changes_gate.enter().await,
         );
-        self.is_read_only()?;
+        self.check_writable()?;
         if to > LARGEST_START {
             let (start, end) = (Offset::ZERO, LARGEST_START);
             return Err(ChangeError::OutOfRange {
@@ -99,14 +99,14 @@ impl<D: Disk> Log<D> {
         }
         // Pending frames are discarded too, so they need not be written.
         self.shared.state.borrow_mut().truncating = Some(Offset::ZERO);
-        let _unprepared = self.shared.ahead.enter().await;
+        let _prealloc_guard = self.shared.prealloc_gate.enter().await;
         let start_file = StartFile {
             truncate_to: Some(Offset::ZERO),
             generation: self.next_generation(),
             ..start
         };
-        self.intend(&start_file).await.inspect_err(|_| {
-            if self.is_read_only().is_ok() {
+        self.record_intent(&start_file).await.inspect_err(|_| {
+            if self.check_writable().is_ok() {
                 self.end_truncation();
             }
         })?;
@@ -136,7 +136,7 @@ impl<D: Disk> Log<D> {
         }
         let truncating = self.shared.state.borrow().truncating;
         if let Some(to) = truncating {
-            let _unprepared = self.shared.ahead.enter().await;
+            let _prealloc_guard = self.shared.prealloc_gate.enter().await;
             let start_file = {
                 let state = self.shared.state.borrow();
                 StartFile {
@@ -145,7 +145,7 @@ impl<D: Disk> Log<D> {
                     ..state.start_file()
                 }
             };
-            self.intend(&start_file).await?;
+            self.record_intent(&start_file).await?;
             self.execute_truncation()
                 .await
                 .inspect_err(|error| self.fail(&error.to_string()))?;
@@ -155,8 +155,8 @@ impl<D: Disk> Log<D> {
 
     /// Checks that all frames are written and that none were rolled back since the latch was
     /// `before`. On a full disk, frames acknowledged from memory may be unwritten.
-    fn is_drained(&self, before: Option<&Latch>) -> Result<(), Latch> {
-        self.is_read_only()?;
+    fn check_drained(&self, before: Option<&Latch>) -> Result<(), Latch> {
+        self.check_writable()?;
         let pending = self.shared.state.borrow().appender.has_pending();
         match self.latch_reason() {
             Some(latch) if pending || before != Some(&latch) => Err(latch),
@@ -210,7 +210,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Records the intent durably. On a full disk nothing is changed.
-    pub(super) async fn intend(&self, file: &StartFile) -> Result<(), DiskError> {
+    pub(super) async fn record_intent(&self, file: &StartFile) -> Result<(), DiskError> {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
         let seed = self.shared.id.checksum_seed();
         let prepared = storage.prepare_start_file(dir, seed, file).await;
@@ -251,12 +251,12 @@ impl<D: Disk> Log<D> {
         shared
             .storage
             .cache
-            .evict_log(shared.number.replace(shared.storage.number()));
+            .evict_log(shared.number.replace(shared.storage.next_instance_number()));
         shared.tail.borrow_mut().truncate(Offset::ZERO);
         shared
             .tail
             .borrow_mut()
-            .written(recovered.appender.written().offset);
+            .mark_written(recovered.appender.written().offset);
         // Recovery has removed the spare files.
         shared.forget_spares();
         {

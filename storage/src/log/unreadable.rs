@@ -48,8 +48,10 @@ impl<D: Disk> Shared<D> {
                     let len = block.len().min(page.as_ref().len());
                     block[..len].copy_from_slice(&page.as_ref()[..len]);
                 }
-                Err(failed) if failed.is_medium_error() => error = error.or(Some(failed)),
-                Err(failed) => return Err(failed),
+                Err(block_error) if block_error.is_medium_error() => {
+                    error = error.or(Some(block_error))
+                }
+                Err(block_error) => return Err(block_error),
             }
         }
         let page = match bytes.is_empty() {

@@ -6,7 +6,7 @@ use super::last_block::LastBlock;
 use crate::Latch;
 use crate::appender::Write;
 use crate::disk::{Disk, DiskError, File};
-use crate::files::Use;
+use crate::files::AccessMode;
 use crate::frames::Run;
 use crate::planted::{Planted, is_planted};
 use crate::tail::TailPage;
@@ -54,15 +54,15 @@ impl<D: Disk> Log<D> {
         &self,
         mut is_done: impl FnMut() -> bool,
     ) -> Option<GateGuard> {
-        let mut pass = None;
-        let entered = async { pass = Some(self.shared.device_gate.enter().await) };
+        let mut guard = None;
+        let entered = async { guard = Some(self.shared.device_gate.enter().await) };
         let done = async {
             while !is_done() {
                 self.shared.watch.changed().await;
             }
         };
         either(entered, done).await;
-        pass
+        guard
     }
 
     /// Writes the frames that are pending now. The caller holds the device gate.
@@ -84,7 +84,7 @@ impl<D: Disk> Log<D> {
             }
             let Some(write) = self.submit() else { break };
             let written = match self.execute(&write, last_block).await {
-                Ok(()) => self.flush_if_full().await,
+                Ok(()) => self.sync_if_needed().await,
                 Err(error) => Err(error),
             };
             if let Err(error) = written {
@@ -124,7 +124,8 @@ impl<D: Disk> Log<D> {
         // journal.
         let is_new = end.is_none_or(|end| end < write.next);
         let frames = is_new.then_some(frames);
-        if let Some(frames) = frames.and_then(|frames| frames.behind(write.page.as_ref(), end)) {
+        if let Some(frames) = frames.and_then(|frames| frames.frames_past(write.page.as_ref(), end))
+        {
             let storage = &self.shared.storage;
             let memory = storage.disk.memory_of(&write.page);
             let page = TailPage::new(write.page.clone(), memory, frames);
@@ -142,10 +143,10 @@ impl<D: Disk> Log<D> {
         }
         self.roll_to(write.segment).await?;
         let access = self.write_access();
-        if access == Use::WriteEach && self.shared.state.borrow().has_unsynced_writes() {
+        if access == AccessMode::WriteEach && self.shared.state.borrow().has_unsynced_writes() {
             self.sync_written().await?;
         }
-        let is_sure = self.claim(write.at, write.page.as_ref().len()).await
+        let is_allocated = self.claim(write.at, write.page.as_ref().len()).await
             || is_planted(Planted::TakenBackFromReplicas);
         let write = {
             let mut state = self.shared.state.borrow_mut();
@@ -153,10 +154,11 @@ impl<D: Disk> Log<D> {
             state.appender.refresh_write_header(&header_state)
         };
         let file = self.file(write.segment, access).await?;
-        if is_sure {
+        if is_allocated {
             self.begin_reserved_write(write.next);
         }
-        let may_defer = last_block == LastBlock::MayDefer && access == Use::WriteOnSync && is_sure;
+        let may_defer =
+            last_block == LastBlock::MayDefer && access == AccessMode::WriteOnSync && is_allocated;
         let deferred = may_defer
             .then(|| self.shared.state.borrow().deferrable(&write))
             .flatten();
@@ -169,13 +171,16 @@ impl<D: Disk> Log<D> {
         let was_full = {
             let mut state = self.shared.state.borrow_mut();
             state.deferred = deferred;
-            state.written(access == Use::WriteEach);
+            state.complete_write(access == AccessMode::WriteEach);
             std::mem::take(&mut state.is_full_reported)
         };
         if was_full {
             tracing::debug!(log = %self.name(), "space has returned, appends are accepted again");
         }
-        self.shared.tail.borrow_mut().written(self.written_end());
+        self.shared
+            .tail
+            .borrow_mut()
+            .mark_written(self.written_end());
         self.shared.watch.notify();
         Ok(())
     }
@@ -196,11 +201,11 @@ impl<D: Disk> Log<D> {
     /// Syncs earlier bulk writes after a write failed on a full disk, because nothing else would
     /// sync them.
     async fn sync_bulk(&self) -> Result<(), DiskError> {
-        let is_left = {
+        let needs_sync = {
             let state = self.shared.state.borrow();
             !state.settings.write_caching && state.has_unsynced_writes()
         };
-        match is_left {
+        match needs_sync {
             true => self.sync_file().await.inspect_err(|error| {
                 tracing::error!(log = %self.name(), %error, "a sync failed, the log is read-only from now on");
                 self.fail(&error.to_string());
@@ -211,7 +216,7 @@ impl<D: Disk> Log<D> {
 
     /// Syncs if the unsynced data has reached its limit, a flush waits for it or, for bulk writes,
     /// nothing more is pending.
-    async fn flush_if_full(&self) -> Result<(), DiskError> {
+    async fn sync_if_needed(&self) -> Result<(), DiskError> {
         let is_due = {
             let state = self.shared.state.borrow();
             let is_due = match state.settings.write_caching {
@@ -243,7 +248,7 @@ impl<D: Disk> Log<D> {
                 .is_some_and(|segment| segment.has_file)
         };
         if has_file {
-            self.file(written.segment, Use::WriteOnSync)
+            self.file(written.segment, AccessMode::WriteOnSync)
                 .await?
                 .sync()
                 .await?;
@@ -302,7 +307,7 @@ impl<D: Disk> Log<D> {
     pub async fn confirm_last_write(&self) -> Result<(), crate::ChangeError> {
         let flushed = self.flush().await;
         let _guard = self.shared.device_gate.enter().await;
-        self.rest().await;
+        self.stop_preallocation().await;
         flushed?;
         if let Some(latch) = self.latch_reason() {
             // The log was latched during the await, and its files may now belong to another log.
@@ -315,18 +320,18 @@ impl<D: Disk> Log<D> {
         };
         let Some(write) = write else { return Ok(()) };
         let result = match self.execute(&write, LastBlock::Write).await {
-            Ok(()) if self.write_access() == Use::WriteOnSync => self.sync_written().await,
+            Ok(()) if self.write_access() == AccessMode::WriteOnSync => self.sync_written().await,
             done => done,
         };
         Ok(result.inspect_err(|error| self.on_error(error))?)
     }
 
     /// Returns the access mode for the active segment.
-    pub(super) fn write_access(&self) -> Use {
+    pub(super) fn write_access(&self) -> AccessMode {
         let state = self.shared.state.borrow();
         match state.settings.write_caching || state.writes_in_bulk {
-            true => Use::WriteOnSync,
-            false => Use::WriteEach,
+            true => AccessMode::WriteOnSync,
+            false => AccessMode::WriteEach,
         }
     }
 
@@ -360,12 +365,12 @@ impl<D: Disk> Log<D> {
             (position, state.appender.written_tail().to_vec(), has_file)
         };
         // Wait for any space preparation, because the truncation discards it.
-        let _unprepared = self.shared.ahead.enter().await;
+        let _prealloc_guard = self.shared.prealloc_gate.enter().await;
         if has_file {
-            let file = self.file(position.segment, Use::WriteOnSync).await?;
+            let file = self.file(position.segment, AccessMode::WriteOnSync).await?;
             self.shared
                 .storage
-                .cut(&*file, position.position, &tail)
+                .truncate_segment_file(&*file, position.position, &tail)
                 .await?;
         }
         let mut state = self.shared.state.borrow_mut();
@@ -375,7 +380,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns an error if a failed write or damage has made the log read-only.
-    pub(super) fn is_read_only(&self) -> Result<(), Latch> {
+    pub(super) fn check_writable(&self) -> Result<(), Latch> {
         match self.latch_reason() {
             None | Some(Latch::Full) => Ok(()),
             Some(latch) => Err(latch),

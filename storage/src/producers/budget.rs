@@ -36,7 +36,7 @@ pub(crate) struct ProducerBudget {
     limit: usize,
     used: Cell<usize>,
     pub(crate) expiration_ms: Cell<i64>,
-    warned: Cell<Option<Timestamp>>,
+    warned_at: Cell<Option<Timestamp>>,
 }
 
 impl ProducerBudget {
@@ -45,17 +45,17 @@ impl ProducerBudget {
             limit: bytes / PRODUCER_BYTES,
             used: Cell::new(0),
             expiration_ms: Cell::new(DEFAULT_EXPIRATION_MS),
-            warned: Cell::new(None),
+            warned_at: Cell::new(None),
         }
     }
 
     /// Logs a rejection, unless one was logged recently.
     pub(crate) fn warn(&self, log: &str, now: Timestamp) {
         let is_recent = |at: Timestamp| now.0.abs_diff(at.0) < WARNING_INTERVAL_MS;
-        if self.warned.get().is_some_and(is_recent) {
+        if self.warned_at.get().is_some_and(is_recent) {
             return;
         }
-        self.warned.set(Some(now));
+        self.warned_at.set(Some(now));
         tracing::warn!(
             %log,
             producers = self.used.get(),

@@ -54,7 +54,7 @@ struct PendingVerification {
 impl Guards {
     /// Returns the guard for a batch with this stamp. Concurrent batches of one producer share a
     /// guard.
-    pub(super) fn wait(
+    pub(super) fn guard_for(
         &mut self,
         stamp: &ProducerStamp,
         version: TransactionFlow,
@@ -131,17 +131,17 @@ impl Guards {
     }
 
     /// Removes the guard once the transaction is open.
-    pub(super) fn opened(&mut self, id: ProducerId, epoch: ProducerEpoch) {
+    pub(super) fn on_transaction_opened(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         self.waiting.remove(&(id, epoch));
     }
 
     /// Removes the guards of the transaction that a marker ends, and of earlier ones. With
     /// [`TransactionFlow::Tv2`] the marker carries the next transaction's epoch, whose guard is
     /// kept.
-    pub(super) fn marked(&mut self, marker: &TransactionMarker, version: TransactionFlow) {
+    pub(super) fn on_marker(&mut self, marker: &TransactionMarker, version: TransactionFlow) {
         let id = marker.producer;
-        let of_producer = (id, ProducerEpoch(i16::MIN))..=(id, marker.epoch);
-        let ended = self.waiting.range(of_producer).map(|(key, _)| *key);
+        let producer_keys = (id, ProducerEpoch(i16::MIN))..=(id, marker.epoch);
+        let ended = self.waiting.range(producer_keys).map(|(key, _)| *key);
         let is_next = |epoch| version == TransactionFlow::Tv2 && epoch == marker.epoch;
         let ended: Vec<_> = ended.filter(|(_, epoch)| !is_next(*epoch)).collect();
         for key in ended {

@@ -155,7 +155,7 @@ impl Producers {
         match batch.is_transactional {
             true if !producer.is_some_and(|producer| producer.is_in_transaction(batch.epoch)) => {
                 let has_appended =
-                    producer.is_some_and(|producer| producer.newest(batch.epoch).is_some());
+                    producer.is_some_and(|producer| producer.last_batch(batch.epoch).is_some());
                 self.guards.check(batch, guard, has_appended)?;
             }
             false if producer.is_some_and(|producer| producer.transaction.open.is_some()) => {
@@ -180,7 +180,9 @@ impl Producers {
                 return Ok(Verification::Done);
             }
         }
-        Ok(Verification::Needed(self.guards.wait(stamp, version, now)))
+        Ok(Verification::Needed(
+            self.guards.guard_for(stamp, version, now),
+        ))
     }
 
     /// Validates a coordinator's marker without changing any state.
@@ -248,7 +250,7 @@ impl Producers {
         let newest = self
             .by_id
             .get(&id)
-            .and_then(|producer| producer.newest(epoch));
+            .and_then(|producer| producer.last_batch(epoch));
         ProducerStamp {
             id,
             epoch,
@@ -271,12 +273,12 @@ impl Producers {
     }
 
     /// Applies an appended frame. Returns the transaction that it aborts, if any.
-    pub(crate) fn follow(&mut self, frame: &FrameSummary) -> Option<AbortedTransaction> {
+    pub(crate) fn apply_frame(&mut self, frame: &FrameSummary) -> Option<AbortedTransaction> {
         if let Some(batch) = &frame.producer {
             self.record(batch, frame.base, frame.next, frame.append_timestamp);
             return None;
         }
-        self.mark(frame.marker.as_ref()?, frame.base, frame.append_timestamp)
+        self.apply_marker(frame.marker.as_ref()?, frame.base, frame.append_timestamp)
     }
 
     /// Remembers a batch that was appended at `base..next`.
@@ -285,13 +287,13 @@ impl Producers {
         batch: &ProducerBatch,
         base: Offset,
         next: Offset,
-        appended: Timestamp,
+        appended_at: Timestamp,
     ) {
         let previous = self.by_id.get(&batch.id).map(|existing| **existing);
         // A sequence goes back if the leader has expired the producer. Its earlier batches would
         // make the following ones look like duplicates.
         let continues = |existing: &Producer| {
-            let newest = existing.newest(batch.epoch);
+            let newest = existing.last_batch(batch.epoch);
             existing.epoch == batch.epoch && newest.is_none_or(|it| is_after(batch.first, it.last))
         };
         let mut producer = match previous {
@@ -304,28 +306,28 @@ impl Producers {
             last: batch.last,
             base,
             next,
-            appended,
+            appended_at,
         });
         if batch.is_transactional && producer.transaction.open.is_none() {
             producer.transaction.open = Some(base);
             self.unstable.begin(base);
-            self.guards.opened(batch.id, batch.epoch);
+            self.guards.on_transaction_opened(batch.id, batch.epoch);
         }
         self.replace(batch.id, base, producer, previous);
     }
 
     /// Applies the marker appended at `offset`, without validating it. Returns the transaction that
     /// it aborts, if any.
-    fn mark(
+    fn apply_marker(
         &mut self,
         marker: &TransactionMarker,
         offset: Offset,
-        appended: Timestamp,
+        appended_at: Timestamp,
     ) -> Option<AbortedTransaction> {
         let id = marker.producer;
         let previous = self.by_id.get(&id).map(|existing| **existing);
         let mut producer = previous.unwrap_or(Producer::new(marker.epoch));
-        producer.mark(marker, appended);
+        producer.apply_marker(marker, appended_at);
         self.replace(id, offset, producer, previous);
         let first = previous?.transaction.open?;
         self.unstable.end(first, offset);
@@ -337,8 +339,8 @@ impl Producers {
     }
 
     /// Removes the guards that a marker invalidates. Only a leader has guards.
-    pub(crate) fn release(&mut self, marker: &TransactionMarker, version: TransactionFlow) {
-        self.guards.marked(marker, version);
+    pub(crate) fn release_guards(&mut self, marker: &TransactionMarker, version: TransactionFlow) {
+        self.guards.on_marker(marker, version);
     }
 
     /// Invalidates all guards, because another broker is the leader.
@@ -444,11 +446,11 @@ impl Producers {
     }
 
     /// Iterates over the base offset of each producer's last batch.
-    pub(crate) fn newest_batches(&self) -> impl Iterator<Item = (ProducerId, Offset)> {
-        let newest = |producer: &Producer| producer.batches().last().map(|batch| batch.base);
+    pub(crate) fn latest_batches(&self) -> impl Iterator<Item = (ProducerId, Offset)> {
+        let latest = |producer: &Producer| producer.batches().last().map(|batch| batch.base);
         self.by_id
             .iter()
-            .filter_map(move |(id, producer)| Some((*id, newest(producer)?)))
+            .filter_map(move |(id, producer)| Some((*id, latest(producer)?)))
     }
 
     fn replace(

@@ -13,7 +13,7 @@ pub(crate) struct BatchMetadata {
     pub(crate) last: Sequence,
     pub(crate) base: Offset,
     pub(crate) next: Offset,
-    pub(crate) appended: Timestamp,
+    pub(crate) appended_at: Timestamp,
 }
 
 /// A producer's transaction state.
@@ -24,7 +24,7 @@ pub(super) struct TransactionState {
     /// The epoch of the coordinator that ended the last transaction, or [`CoordinatorEpoch::NONE`].
     pub(super) coordinator_epoch: CoordinatorEpoch,
     /// When its marker was appended, or [`Timestamp::NONE`].
-    pub(super) marked: Timestamp,
+    pub(super) marker_appended_at: Timestamp,
 }
 
 impl TransactionState {
@@ -32,7 +32,7 @@ impl TransactionState {
     pub(super) const NONE: Self = Self {
         open: None,
         coordinator_epoch: CoordinatorEpoch::NONE,
-        marked: Timestamp::NONE,
+        marker_appended_at: Timestamp::NONE,
     };
 }
 
@@ -52,7 +52,7 @@ impl Producer {
             last: Sequence(0),
             base: Offset(0),
             next: Offset(0),
-            appended: Timestamp(0),
+            appended_at: Timestamp(0),
         };
         Self {
             epoch,
@@ -80,14 +80,14 @@ impl Producer {
     }
 
     /// Ends the producer's transaction. The epoch never decreases, even if the marker's is lower.
-    pub(super) fn mark(&mut self, marker: &TransactionMarker, now: Timestamp) {
+    pub(super) fn apply_marker(&mut self, marker: &TransactionMarker, now: Timestamp) {
         if marker.epoch > self.epoch {
             *self = Self::new(marker.epoch);
         }
         self.transaction = TransactionState {
             open: None,
             coordinator_epoch: marker.coordinator_epoch,
-            marked: now,
+            marker_appended_at: now,
         };
     }
 
@@ -98,8 +98,8 @@ impl Producer {
     /// Returns the append time of the producer's last batch or marker.
     pub(super) fn last_appended(&self) -> Timestamp {
         let last = self.batches().last();
-        let appended = last.map_or(Timestamp::NONE, |batch| batch.appended);
-        appended.max(self.transaction.marked)
+        let appended = last.map_or(Timestamp::NONE, |batch| batch.appended_at);
+        appended.max(self.transaction.marker_appended_at)
     }
 
     /// Whether a transaction of this epoch is open.
@@ -128,14 +128,14 @@ impl Producer {
     }
 
     /// Returns the last batch, if it belongs to `epoch`.
-    pub(super) fn newest(&self, epoch: ProducerEpoch) -> Option<&BatchMetadata> {
+    pub(super) fn last_batch(&self, epoch: ProducerEpoch) -> Option<&BatchMetadata> {
         self.batches().last().filter(|_| epoch == self.epoch)
     }
 
     /// Checks that a batch that is not [known](Self::find) has the next sequence.
     pub(super) fn check_sequence(&self, batch: &ProducerBatch) -> Result<(), SequenceError> {
         let (id, first) = (batch.id, batch.first);
-        let Some(newest) = self.newest(batch.epoch) else {
+        let Some(last_batch) = self.last_batch(batch.epoch) else {
             // If the producer is known only from markers, its sequence is unknown.
             let fresh = first == Sequence(0) || batch.epoch == self.epoch;
             let last = Sequence(-1);
@@ -144,12 +144,12 @@ impl Producer {
                 false => Err(SequenceError::OutOfOrder { id, first, last }),
             };
         };
-        if first == newest.last.plus(1) {
+        if first == last_batch.last.plus(1) {
             return Ok(());
         }
         let oldest = self.batches()[0];
         let is_full = usize::from(self.len) == REMEMBERED_BATCHES;
-        let last = newest.last;
+        let last = last_batch.last;
         Err(match is_full && is_after(oldest.first, batch.last) {
             true => SequenceError::TooOld { id, first },
             false => SequenceError::OutOfOrder { id, first, last },

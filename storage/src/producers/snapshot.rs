@@ -25,7 +25,7 @@ const NO_OFFSET: u64 = u64::MAX;
 
 /// A snapshot's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum SnapshotFormat {
     Plain,
     WithTransactions,
 }
@@ -34,19 +34,19 @@ enum Form {
 pub(crate) fn encode(producers: &Producers, out: &mut Vec<u8>) {
     let by_id = &producers.by_id;
     let count = |n: usize| u32::try_from(n).expect("the producers of a log are far below 2^32");
-    let form = form_of(producers);
-    if form == Form::WithTransactions {
+    let format = format_of(producers);
+    if format == SnapshotFormat::WithTransactions {
         out.extend(TRANSACTIONS_MAGIC.to_le_bytes());
     }
     out.extend(count(by_id.len()).to_le_bytes());
-    if form == Form::WithTransactions {
+    if format == SnapshotFormat::WithTransactions {
         out.extend(count(producers.unstable.ended().len()).to_le_bytes());
     }
     for (id, producer) in by_id {
         out.extend(id.0.to_le_bytes());
         out.extend(producer.epoch.0.to_le_bytes());
         out.extend((producer.batches().len() as u16).to_le_bytes());
-        if form == Form::WithTransactions {
+        if format == SnapshotFormat::WithTransactions {
             encode_transaction(&producer.transaction, out);
         }
         producer
@@ -61,14 +61,14 @@ pub(crate) fn encode(producers: &Producers, out: &mut Vec<u8>) {
 }
 
 /// Returns the format that these producers require.
-fn form_of(producers: &Producers) -> Form {
+fn format_of(producers: &Producers) -> SnapshotFormat {
     let mut states = producers
         .by_id
         .values()
         .map(|producer| producer.transaction);
     match producers.unstable.is_empty() && states.all(|state| state == TransactionState::NONE) {
-        true => Form::Plain,
-        false => Form::WithTransactions,
+        true => SnapshotFormat::Plain,
+        false => SnapshotFormat::WithTransactions,
     }
 }
 
@@ -80,7 +80,7 @@ fn encode_transaction(transaction: &TransactionState, out: &mut Vec<u8>) {
     };
     out.extend(transaction.coordinator_epoch.0.to_le_bytes());
     out.extend(open.to_le_bytes());
-    out.extend(transaction.marked.0.to_le_bytes());
+    out.extend(transaction.marker_appended_at.0.to_le_bytes());
 }
 
 fn encode_batch(batch: &BatchMetadata, out: &mut Vec<u8>) {
@@ -88,7 +88,7 @@ fn encode_batch(batch: &BatchMetadata, out: &mut Vec<u8>) {
     out.extend(batch.last.0.to_le_bytes());
     out.extend(batch.base.0.to_le_bytes());
     out.extend(batch.next.0.to_le_bytes());
-    out.extend(batch.appended.0.to_le_bytes());
+    out.extend(batch.appended_at.0.to_le_bytes());
 }
 
 /// Decodes the output of [`encode`]. No bytes may follow.
@@ -96,19 +96,21 @@ fn encode_batch(batch: &BatchMetadata, out: &mut Vec<u8>) {
 /// # Errors
 /// [`DecodeError`] if the bytes are not a valid snapshot.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
-    let mut from = Decoder::new(bytes);
-    let form = match bytes.first_chunk() {
-        Some(magic) if u32::from_le_bytes(*magic) == TRANSACTIONS_MAGIC => Form::WithTransactions,
-        _ => Form::Plain,
+    let mut decoder = Decoder::new(bytes);
+    let format = match bytes.first_chunk() {
+        Some(magic) if u32::from_le_bytes(*magic) == TRANSACTIONS_MAGIC => {
+            SnapshotFormat::WithTransactions
+        }
+        _ => SnapshotFormat::Plain,
     };
-    let count = decode_count(&mut from, form)?;
-    let ended = match form {
-        Form::Plain => 0,
-        Form::WithTransactions => from.count(ENDED_LEN)?,
+    let count = decode_count(&mut decoder, format)?;
+    let ended = match format {
+        SnapshotFormat::Plain => 0,
+        SnapshotFormat::WithTransactions => decoder.count(ENDED_LEN)?,
     };
     let mut producers = Producers::default();
     for _ in 0..count {
-        let (id, producer) = decode_producer(&mut from, form)?;
+        let (id, producer) = decode_producer(&mut decoder, format)?;
         let last = producers.by_id.last_key_value();
         if last.is_some_and(|(last, _)| *last >= id) {
             return Err(DecodeError::Content("producers out of order"));
@@ -118,8 +120,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
         }
         producers.insert(id, producer);
     }
-    decode_ended(&mut from, ended, &mut producers, form)?;
-    match from.remaining() {
+    decode_ended(&mut decoder, ended, &mut producers, format)?;
+    match decoder.remaining() {
         0 => Ok(producers),
         _ => Err(DecodeError::Content(
             "trailing bytes after the last producer",
@@ -128,60 +130,60 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
 }
 
 /// Reads the number of producers.
-fn decode_count(from: &mut Decoder<'_>, form: Form) -> Result<usize, DecodeError> {
-    match form {
-        Form::Plain => from.count(PRODUCER_LEN),
-        Form::WithTransactions => {
-            from.u32()?;
-            from.count(PRODUCER_LEN + TRANSACTION_LEN)
+fn decode_count(decoder: &mut Decoder<'_>, format: SnapshotFormat) -> Result<usize, DecodeError> {
+    match format {
+        SnapshotFormat::Plain => decoder.count(PRODUCER_LEN),
+        SnapshotFormat::WithTransactions => {
+            decoder.u32()?;
+            decoder.count(PRODUCER_LEN + TRANSACTION_LEN)
         }
     }
 }
 
 fn decode_producer(
-    from: &mut Decoder<'_>,
-    form: Form,
+    decoder: &mut Decoder<'_>,
+    format: SnapshotFormat,
 ) -> Result<(ProducerId, Producer), DecodeError> {
-    let id = ProducerId(from.i64()?);
-    let mut producer = Producer::new(ProducerEpoch(from.i16()?));
-    let batches = from.i16()?;
+    let id = ProducerId(decoder.i64()?);
+    let mut producer = Producer::new(ProducerEpoch(decoder.i16()?));
+    let batches = decoder.i16()?;
     if !(0..=REMEMBERED_BATCHES as i16).contains(&batches) {
         return Err(DecodeError::Content("too many batches for one producer"));
     }
-    if form == Form::WithTransactions {
+    if format == SnapshotFormat::WithTransactions {
         producer.transaction = TransactionState {
-            coordinator_epoch: CoordinatorEpoch(from.i32()?),
-            open: Some(from.u64()?)
+            coordinator_epoch: CoordinatorEpoch(decoder.i32()?),
+            open: Some(decoder.u64()?)
                 .filter(|first| *first != NO_OFFSET)
                 .map(Offset),
-            marked: Timestamp(from.i64()?),
+            marker_appended_at: Timestamp(decoder.i64()?),
         };
     }
     for _ in 0..batches {
-        producer.add_batch(decode_batch(from)?);
+        producer.add_batch(decode_batch(decoder)?);
     }
     Ok((id, producer))
 }
 
-fn decode_batch(from: &mut Decoder<'_>) -> Result<BatchMetadata, DecodeError> {
+fn decode_batch(decoder: &mut Decoder<'_>) -> Result<BatchMetadata, DecodeError> {
     Ok(BatchMetadata {
-        first: Sequence(from.i32()?),
-        last: Sequence(from.i32()?),
-        base: Offset(from.u64()?),
-        next: Offset(from.u64()?),
-        appended: Timestamp(from.i64()?),
+        first: Sequence(decoder.i32()?),
+        last: Sequence(decoder.i32()?),
+        base: Offset(decoder.u64()?),
+        next: Offset(decoder.u64()?),
+        appended_at: Timestamp(decoder.i64()?),
     })
 }
 
 fn decode_ended(
-    from: &mut Decoder<'_>,
+    decoder: &mut Decoder<'_>,
     count: usize,
     producers: &mut Producers,
-    form: Form,
+    format: SnapshotFormat,
 ) -> Result<(), DecodeError> {
     let mut before = None;
     for _ in 0..count {
-        let (marker, first) = (Offset(from.u64()?), Offset(from.u64()?));
+        let (marker, first) = (Offset(decoder.u64()?), Offset(decoder.u64()?));
         if before.replace(marker) >= Some(marker) || first >= marker {
             return Err(DecodeError::Content("markers out of order"));
         }
@@ -193,7 +195,7 @@ fn decode_ended(
         .filter(|producer| producer.transaction.open.is_some())
         .count();
     match producers.unstable.is_consistent(open) {
-        true if form_of(producers) == form => Ok(()),
+        true if format_of(producers) == format => Ok(()),
         true => Err(DecodeError::Content("the transaction section is empty")),
         false => Err(DecodeError::Content(
             "two transactions with the same first offset",
@@ -276,7 +278,10 @@ mod tests {
             result: TransactionResult::Commit,
             coordinator_epoch: CoordinatorEpoch(7),
         };
-        assert_eq!(producers.mark(&marker, Offset(10), Timestamp(11)), None);
+        assert_eq!(
+            producers.apply_marker(&marker, Offset(10), Timestamp(11)),
+            None
+        );
         producers
     }
 
@@ -323,7 +328,7 @@ mod tests {
             result: TransactionResult::Abort,
             coordinator_epoch: CoordinatorEpoch(7),
         };
-        let aborted = producers.mark(&marker, Offset(11), Timestamp(12));
+        let aborted = producers.apply_marker(&marker, Offset(11), Timestamp(12));
         assert_eq!(aborted.map(|aborted| aborted.first), Some(Offset(6)));
         producers.commit(Offset(12));
         producers.expire(Timestamp(13), 0);

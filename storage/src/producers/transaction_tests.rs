@@ -62,15 +62,15 @@ impl Leader {
         assert_eq!(self.append(batch, guard), Ok(()));
     }
 
-    fn mark(
+    fn append_marker(
         &mut self,
         marker: &TransactionMarker,
         version: TransactionFlow,
     ) -> Result<Option<u64>, ErrorCode> {
         let result = self.producers.check_marker(marker, version);
         result.map_err(MarkerError::code)?;
-        let aborted = self.producers.mark(marker, Offset(self.end), NOW);
-        self.producers.release(marker, version);
+        let aborted = self.producers.apply_marker(marker, Offset(self.end), NOW);
+        self.producers.release_guards(marker, version);
         self.end += 1;
         Ok(aborted.map(|aborted| aborted.first.0))
     }
@@ -104,7 +104,7 @@ fn a_marker_between_verification_and_append_invalidates_the_guard() {
         let mut leader = Leader::default();
         let guard = leader.request_guard(&batch(7, 0, 0), version);
         let abort = marker(7, epoch, Abort, 1);
-        assert_eq!(leader.mark(&abort, version), Ok(None));
+        assert_eq!(leader.append_marker(&abort, version), Ok(None));
         let rejected = leader.append(&batch(7, 0, 0), guard);
         let expected = match version {
             Tv1 => ErrorCode::InvalidTxnState,
@@ -123,7 +123,10 @@ fn the_guard_of_the_next_transaction_outlives_the_marker_of_the_last() {
     // The producer has its next epoch, and the marker is still in flight.
     let next = batch(7, 1, 0);
     let guard = leader.request_guard(&next, Tv2);
-    assert_eq!(leader.mark(&marker(7, 1, Commit, 1), Tv2), Ok(None));
+    assert_eq!(
+        leader.append_marker(&marker(7, 1, Commit, 1), Tv2),
+        Ok(None)
+    );
     assert_eq!(leader.append(&next, guard), Ok(()));
     assert_eq!(leader.first_unstable(), Some(0), "not committed yet");
     leader.producers.commit(Offset(11));
@@ -155,7 +158,10 @@ fn a_non_transactional_batch_is_rejected_during_a_transaction() {
     leader.produce(&batch(7, 0, 0), Tv1);
     let rejected = leader.append(&plain(7, 0, 10), None);
     assert_eq!(rejected, Err(ErrorCode::InvalidTxnState));
-    assert_eq!(leader.mark(&marker(7, 0, Commit, 1), Tv1), Ok(None));
+    assert_eq!(
+        leader.append_marker(&marker(7, 0, Commit, 1), Tv1),
+        Ok(None)
+    );
     assert_eq!(leader.append(&plain(7, 0, 10), None), Ok(()));
 }
 
@@ -191,7 +197,7 @@ fn markers_are_validated() {
             true => leader.produce(&batch(7, 5, 0), Tv1),
             false => assert_eq!(leader.append(&plain(7, 5, 0), None), Ok(())),
         }
-        let result = leader.mark(&marker(7, epoch, Commit, 1), version);
+        let result = leader.append_marker(&marker(7, epoch, Commit, 1), version);
         assert_eq!(
             result.map(|_| ()),
             expected,
@@ -204,19 +210,28 @@ fn markers_are_validated() {
 fn markers_from_a_fenced_coordinator_are_rejected() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 0, 0), Tv1);
-    assert_eq!(leader.mark(&marker(7, 0, Abort, 5), Tv1), Ok(Some(0)));
+    assert_eq!(
+        leader.append_marker(&marker(7, 0, Abort, 5), Tv1),
+        Ok(Some(0))
+    );
     leader.produce(&batch(7, 0, 10), Tv1);
-    let rejected = leader.mark(&marker(7, 0, Commit, 4), Tv1);
+    let rejected = leader.append_marker(&marker(7, 0, Commit, 4), Tv1);
     assert_eq!(rejected, Err(ErrorCode::TransactionCoordinatorFenced));
-    assert_eq!(leader.mark(&marker(7, 0, Commit, 5), Tv1), Ok(None));
+    assert_eq!(
+        leader.append_marker(&marker(7, 0, Commit, 5), Tv1),
+        Ok(None)
+    );
 }
 
 #[test]
 fn a_duplicate_marker_aborts_no_transaction() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 0, 0), Tv2);
-    assert_eq!(leader.mark(&marker(7, 1, Abort, 1), Tv2), Ok(Some(0)));
-    assert_eq!(leader.mark(&marker(7, 1, Abort, 2), Tv2), Ok(None));
+    assert_eq!(
+        leader.append_marker(&marker(7, 1, Abort, 1), Tv2),
+        Ok(Some(0))
+    );
+    assert_eq!(leader.append_marker(&marker(7, 1, Abort, 2), Tv2), Ok(None));
 }
 
 #[test]
@@ -227,9 +242,9 @@ fn rolled_back_batches_neither_begin_nor_end_a_transaction() {
     leader.producers.confirm_below(Offset(20));
     let before = leader.producers.by_id.clone();
     let unstable = leader.producers.unstable.clone();
-    leader.mark(&marker(7, 0, Abort, 1), Tv1).unwrap();
+    leader.append_marker(&marker(7, 0, Abort, 1), Tv1).unwrap();
     leader.produce(&batch(9, 0, 0), Tv1);
-    leader.mark(&marker(8, 0, Commit, 1), Tv1).unwrap();
+    leader.append_marker(&marker(8, 0, Commit, 1), Tv1).unwrap();
     leader.produce(&batch(7, 0, 10), Tv1);
     leader.producers.roll_back(Offset(20));
     assert_eq!(leader.producers.by_id, before);
@@ -253,7 +268,7 @@ fn producers_with_open_transactions_are_never_evicted() {
     for id in 0..20_000 {
         let first = u64::try_from(id).unwrap() * 10;
         assert_eq!(leader.first_unstable(), Some(first));
-        let aborted = leader.mark(&marker(id, 0, Abort, 1), Tv1);
+        let aborted = leader.append_marker(&marker(id, 0, Abort, 1), Tv1);
         assert_eq!(aborted, Ok(Some(first)));
         leader.producers.commit(Offset(leader.end));
     }
@@ -264,10 +279,12 @@ fn producers_with_open_transactions_are_never_evicted() {
 #[test]
 fn guards_of_unknown_producers_expire() {
     let mut leader = Leader::default();
-    for id in 0..150_000 {
+    let oldest = leader.request_guard(&batch(0, 0, 0), Tv1);
+    assert!(oldest.is_some());
+    for id in 1..150_000 {
         leader.request_guard(&batch(id, 0, 0), Tv1);
     }
     leader.produce(&batch(149_999, 0, 0), Tv1);
-    let rejected = leader.append(&batch(0, 0, 0), None);
+    let rejected = leader.append(&batch(0, 0, 0), oldest);
     assert_eq!(rejected, Err(ErrorCode::InvalidTxnState));
 }

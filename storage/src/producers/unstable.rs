@@ -16,20 +16,20 @@ pub(super) struct EndedTransaction {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct UnstableTransactions {
     /// The first offsets of all unstable transactions.
-    firsts: BTreeSet<Offset>,
+    first_offsets: BTreeSet<Offset>,
     /// The ended transactions, ordered by marker offset.
     ended: VecDeque<EndedTransaction>,
 }
 
 impl UnstableTransactions {
     pub(super) fn begin(&mut self, first: Offset) {
-        self.firsts.insert(first);
+        self.first_offsets.insert(first);
     }
 
     /// Records the marker of the transaction that began at `first`.
     pub(super) fn end(&mut self, first: Offset, marker: Offset) {
         if is_planted(Planted::HastyStableOffset) {
-            self.firsts.remove(&first);
+            self.first_offsets.remove(&first);
             return;
         }
         self.ended.push_back(EndedTransaction { marker, first });
@@ -38,7 +38,7 @@ impl UnstableTransactions {
     /// Removes the transactions whose markers are below the committed offset `end`.
     pub(super) fn commit(&mut self, end: Offset) {
         while let Some(ended) = self.ended.pop_front_if(|ended| ended.marker < end) {
-            self.firsts.remove(&ended.first);
+            self.first_offsets.remove(&ended.first);
         }
     }
 
@@ -46,21 +46,21 @@ impl UnstableTransactions {
     /// that ended there are reopened.
     pub(super) fn roll_back(&mut self, end: Offset) {
         self.ended.retain(|ended| ended.marker < end);
-        self.firsts.split_off(&end);
+        self.first_offsets.split_off(&end);
     }
 
     /// Returns the first offset of the oldest unstable transaction.
     pub(super) fn first(&self) -> Option<Offset> {
-        self.firsts.first().copied()
+        self.first_offsets.first().copied()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.firsts.is_empty()
+        self.first_offsets.is_empty()
     }
 
     /// Whether all transactions have distinct first offsets.
     pub(super) fn is_consistent(&self, open: usize) -> bool {
-        self.firsts.len() == self.ended.len() + open
+        self.first_offsets.len() == self.ended.len() + open
     }
 
     pub(super) fn ended(&self) -> &VecDeque<EndedTransaction> {

@@ -7,18 +7,18 @@ use std::rc::Rc;
 use millrace_model::{LeaderEpoch, Offset, TopicSettings};
 use millrace_storage::disk::{Disk, Durability, File, OpenMode};
 
-use crate::damage::{FRAME, check, magic_position, segments};
+use crate::damage::{OFFSETS_PER_FRAME, check, magic_position, segments};
 use crate::support::{Machine, frame, now, stamp};
 
 const FRAMES: u64 = 300;
-const END: u64 = (FRAMES + 1) * FRAME;
+const END: u64 = (FRAMES + 1) * OFFSETS_PER_FRAME;
 
 /// Returns a machine with a closed log, whose last batch is idempotent.
 fn closed() -> Machine {
     let machine = Machine::new(1, TopicSettings::default());
     let (log, _) = machine.open();
     machine.fill(&log, FRAMES);
-    log.append(now(), &[frame(END - FRAME, Some(stamp(0, 0)))])
+    log.append(now(), &[frame(END - OFFSETS_PER_FRAME, Some(stamp(0, 0)))])
         .unwrap();
     machine.run(async move {
         log.confirm_last_write().await.unwrap();
@@ -31,15 +31,15 @@ fn closed() -> Machine {
 fn a_clean_restart_scans_nothing_and_keeps_the_producers() {
     let mut machine = closed();
     let (log, report) = machine.open();
-    assert_eq!(report.scanned, 0);
-    let retried = log.append(now(), &[frame(END - FRAME, Some(stamp(0, 0)))]);
+    assert_eq!(report.scanned_bytes, 0);
+    let retried = log.append(now(), &[frame(END - OFFSETS_PER_FRAME, Some(stamp(0, 0)))]);
     assert!(retried.unwrap().duplicate);
     machine.fill(&log, 1);
-    check(&machine, &log, &[], END + FRAME);
+    check(&machine, &log, &[], END + OFFSETS_PER_FRAME);
     drop(log);
     let (log, report) = machine.restart();
-    assert!(report.scanned > 0);
-    check(&machine, &log, &[], END + FRAME);
+    assert!(report.scanned_bytes > 0);
+    check(&machine, &log, &[], END + OFFSETS_PER_FRAME);
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_damaged_checkpoint_is_ignored() {
         let path = segments(&machine)[0].0.with_file_name("checkpoint.clean");
         machine.disk.flip(&path, byte, 7).unwrap();
         let (log, report) = machine.open();
-        assert!(report.scanned > 0);
+        assert!(report.scanned_bytes > 0);
         check(&machine, &log, &[], END);
     }
 }
@@ -65,7 +65,10 @@ fn a_checkpoint_reveals_a_shortened_segment() {
     });
     let (log, _) = machine.open();
     let lost = crate::damage::skip(&machine, &log).unwrap();
-    assert_eq!((lost[0].from.0, lost[0].to.0), (200 * FRAME, END));
+    assert_eq!(
+        (lost[0].from.0, lost[0].to.0),
+        (200 * OFFSETS_PER_FRAME, END)
+    );
     check(&machine, &log, &lost, END);
 }
 
@@ -98,7 +101,7 @@ fn a_stored_checkpoint_is_still_used() {
             .open_log(id, Rc::default(), LeaderEpoch(1), now())
             .await
             .unwrap();
-        assert_eq!((report.scanned, log.producers().len()), (0, 1));
+        assert_eq!((report.scanned_bytes, log.producers().len()), (0, 1));
         let runs = log
             .read(Offset(0), 1 << 20, Offset(u64::MAX))
             .await

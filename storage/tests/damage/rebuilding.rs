@@ -10,7 +10,7 @@ use crate::damage::{MemoryLog, check, magic_position, segments, skip};
 use crate::support::{ID, Machine, now, small};
 
 const FRAMES: u64 = 100;
-const END: u64 = FRAMES * crate::damage::FRAME;
+const END: u64 = FRAMES * crate::damage::OFFSETS_PER_FRAME;
 
 struct Source(MemoryLog);
 

@@ -95,10 +95,10 @@ fn check(world: &World, random: &mut Rng, context: &str) {
     );
     match world.machine.settings.cleanup_policy.compacts() {
         true => {
-            let counts = consumed
+            let are_all_expected = consumed
                 .iter()
                 .all(|(at, key)| expected.get(at) == Some(key));
-            assert!(counts, "{context}: {consumed:?}\n{expected:?}\n");
+            assert!(are_all_expected, "{context}: {consumed:?}\n{expected:?}\n");
             assert_eq!(newest(&consumed), newest(&expected), "{context}");
         }
         false => assert_eq!(consumed, expected, "{context}"),
@@ -162,8 +162,6 @@ fn a_reader_sees_the_latest_committed_records_after_compaction() {
 /// Planted faults are detected.
 #[test]
 fn planted_faults_are_caught() {
-    let quiet = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
     let faults = [
         Planted::HastyStableOffset,
         Planted::ForgottenTransaction,
@@ -182,6 +180,5 @@ fn planted_faults_are_caught() {
         plant(None);
         (fault, caught)
     });
-    std::panic::set_hook(quiet);
     assert!(caught.iter().all(|(_, caught)| *caught), "{caught:?}");
 }

@@ -216,10 +216,10 @@ impl World {
 
     pub(crate) fn compact(&mut self) -> u64 {
         let (log, now) = (self.log.clone(), self.now());
-        let done = self
+        let result = self
             .machine
             .run(async move { log.compact(now, 1 << 20).await });
-        done.unwrap().records_removed
+        result.unwrap().records_removed
     }
 
     pub(crate) fn last_stable(&self) -> u64 {

@@ -67,7 +67,7 @@ impl ObjectBuilder {
             let header = FrameHeader::parse(frames, seed)?;
             let (frame, rest) = frames
                 .split_at_checked(header.len())
-                .ok_or(FormatError::Short)?;
+                .ok_or(FormatError::Truncated)?;
             if !self.is_empty() && self.len + frame.len() > limit {
                 return Ok(false);
             }

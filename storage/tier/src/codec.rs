@@ -45,7 +45,7 @@ impl<'a> FieldReader<'a> {
             return Err(FormatError::Magic);
         }
         let (checksum, len) = (header.u32()?, header.u32()? as usize);
-        let mut fields = Self(bytes.get(12..len).ok_or(FormatError::Short)?);
+        let mut fields = Self(bytes.get(12..len).ok_or(FormatError::Truncated)?);
         if checksum != crc32c::crc32c_append(log.checksum_seed(), &bytes[8..len]) {
             return Err(FormatError::Checksum);
         }
@@ -55,7 +55,7 @@ impl<'a> FieldReader<'a> {
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], FormatError> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or(FormatError::Short)?;
+        let (bytes, rest) = self.0.split_first_chunk().ok_or(FormatError::Truncated)?;
         self.0 = rest;
         Ok(*bytes)
     }

@@ -67,7 +67,7 @@ pub enum FormatError {
     Checksum,
     /// The bytes are truncated.
     #[error("the data ends too early")]
-    Short,
+    Truncated,
     /// The checksum matches, but the content is inconsistent.
     #[error("{0}")]
     Content(&'static str),

@@ -59,8 +59,8 @@ pub(crate) async fn delete_trash(
 }
 
 /// The data objects and pages in a listing. Objects with other names are never deleted.
-pub(crate) fn stored_objects(listed: &Listing) -> Vec<ObjectId> {
-    listed
+pub(crate) fn stored_objects(listing: &Listing) -> Vec<ObjectId> {
+    listing
         .objects
         .iter()
         .filter_map(|name| ObjectId::from_name(name))

@@ -12,7 +12,7 @@ const MAGIC: [u8; 4] = *b"MRH1";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Owner {
     /// The cluster's founding ID.
-    pub founding: [u8; 16],
+    pub founding_id: [u8; 16],
     /// Increases each time a cluster is restored from the prefix.
     pub generation: u64,
 }
@@ -77,7 +77,7 @@ impl Head {
         let head = Self {
             log,
             owner: Owner {
-                founding: fields.array()?,
+                founding_id: fields.array()?,
                 generation: fields.u64()?,
             },
             leader_epoch: LeaderEpoch(fields.u32()?),
@@ -111,7 +111,7 @@ impl Head {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         seal(MAGIC, self.log, |out| {
-            out.put_slice(&self.owner.founding);
+            out.put_slice(&self.owner.founding_id);
             out.put_u64_le(self.owner.generation);
             out.put_u32_le(self.leader_epoch.0);
             out.put_u32_le(self.term);

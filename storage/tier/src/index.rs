@@ -187,7 +187,7 @@ impl Span {
     /// [`FormatError`] unless they are valid frames of this log with exactly the span's offsets.
     pub fn check(&self, mut bytes: &[u8], log: LogId) -> Result<(), FormatError> {
         if bytes.len() as u64 != self.bytes.end - self.bytes.start {
-            return Err(FormatError::Short);
+            return Err(FormatError::Truncated);
         }
         let (seed, mut next) = (log.checksum_seed(), self.offsets.start);
         while !bytes.is_empty() {

@@ -89,9 +89,9 @@ pub(crate) async fn describe(
     id: ObjectId,
     now: Timestamp,
 ) -> Result<(Entry, LeaderEpochs), TierError> {
-    let (key, mut parsed) = (id.key(log), Err(FormatError::Short));
+    let (key, mut parsed) = (id.key(log), Err(FormatError::Truncated));
     for len in INDEX_BYTES {
-        if matches!(parsed, Err(FormatError::Short)) {
+        if matches!(parsed, Err(FormatError::Truncated)) {
             let decode = |bytes: &[u8]| ObjectIndex::decode_unlisted(bytes, log, id);
             parsed = load_with_retries(bucket, &key, Some(0..len), decode)
                 .await?

@@ -66,7 +66,7 @@ pub async fn tombstone(
             Err(TierError::Fenced(restored.insert(head).leader_epoch))
         }
         head => {
-            let head = deleted(head, author.now);
+            let head = mark_deleted(head, author.now);
             Ok(Head {
                 leader_epoch: leader_epoch.max(head.leader_epoch),
                 ..head
@@ -89,15 +89,15 @@ pub async fn purge(
     leader_epoch: LeaderEpoch,
 ) -> Result<(), TierError> {
     let log = author.log;
-    let listed = bucket.list(&keys::partition_directory(log)).await?;
-    if listed.objects.is_empty() {
+    let listing = bucket.list(&keys::partition_directory(log)).await?;
+    if listing.objects.is_empty() {
         return Ok(());
     }
     let empty = |head: Option<Head>| {
         if let Some(head) = head.as_ref().filter(|it| it.is_live_after(leader_epoch)) {
             return Err(TierError::Fenced(head.leader_epoch));
         }
-        let head = deleted(head, author.now);
+        let head = mark_deleted(head, author.now);
         Ok(Head {
             is_purged: true,
             log_start: head.tiered_end,
@@ -108,11 +108,11 @@ pub async fn purge(
         })
     };
     begin_term(bucket, author, empty).await?;
-    delete(bucket, log, &stored_objects(&listed)).await?;
+    delete(bucket, log, &stored_objects(&listing)).await?;
     Ok(bucket.delete(vec![keys::head(log)]).await?)
 }
 
-fn deleted(head: Option<Head>, now: Timestamp) -> Head {
+fn mark_deleted(head: Option<Head>, now: Timestamp) -> Head {
     let mut head = head.unwrap_or_default();
     head.deleted_at.get_or_insert(now);
     head

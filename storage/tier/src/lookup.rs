@@ -170,7 +170,7 @@ pub async fn load_frame_header(
             if offset < header.next_offset() {
                 return Ok(Some(header));
             }
-            frames = frames.get(header.len()..).ok_or(FormatError::Short)?;
+            frames = frames.get(header.len()..).ok_or(FormatError::Truncated)?;
         }
     };
     load(bucket, entry.key(log), Some(span.bytes), priority, decode).await

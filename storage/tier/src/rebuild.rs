@@ -121,7 +121,7 @@ async fn derive(
         return Ok(None);
     }
     let present = BTreeSet::from_iter(stored_objects(&listing));
-    let survey = Inventory::load(bucket, &old, &present, now).await?;
+    let inventory = Inventory::load(bucket, &old, &present, now).await?;
     let last_term = present.iter().map(|id| id.term).fold(old.term, u32::max);
     let is_outdated = is_lost || old.serial < known.tier.serial || last_term > old.term;
     let start = match &known.evicted {
@@ -131,9 +131,9 @@ async fn derive(
         None if is_lost => present.first().map_or(Offset::ZERO, |id| id.base),
         None => old.log_start,
     };
-    let mut chain = survey.best_chain(start, is_outdated);
+    let mut chain = inventory.best_chain(start, is_outdated);
     let lacks_last = |it: &Entry| !present.contains(&it.id);
-    if !is_outdated && !survey.listed.last().is_some_and(lacks_last) {
+    if !is_outdated && !inventory.listed.last().is_some_and(lacks_last) {
         // Concurrent uploads leave a gap when they are interrupted, and none was committed.
         let mut end = old.tiered_end;
         chain.retain(|it| {
@@ -142,8 +142,8 @@ async fn derive(
             is_contiguous
         });
     }
-    let listed = survey.listed.iter().filter(|it| it.end > start);
-    if !is_outdated && !survey.has_missing_page && chain.iter().eq(listed) {
+    let listed = inventory.listed.iter().filter(|it| it.end > start);
+    if !is_outdated && !inventory.has_missing_page && chain.iter().eq(listed) {
         return Ok(None);
     }
 
@@ -154,7 +154,7 @@ async fn derive(
         id.base >= last.base && (id.term, id.number) > (last.term, last.number)
     };
     let may_be_last = |id: &ObjectId| id.base >= end || last.is_some_and(|it| replaces(id, it));
-    if let Some((_, error)) = survey.damaged.iter().find(|(id, _)| may_be_last(id)) {
+    if let Some((_, error)) = inventory.damaged.iter().find(|(id, _)| may_be_last(id)) {
         return Err(error.clone());
     }
     if let Some(local_start) = known.evicted.as_ref().map(|it| it.end)
@@ -173,7 +173,7 @@ async fn derive(
         ),
         false => (old.term + 1, 0),
     };
-    let epochs = survey.epochs(&old.epochs, &chain, start..end);
+    let epochs = inventory.epochs(&old.epochs, &chain, start..end);
     let leader_epoch = epochs.latest().unwrap_or_default().max(old.leader_epoch);
     let head = Head {
         leader_epoch,
@@ -189,7 +189,7 @@ async fn derive(
         compacted_to: old.compacted_to.max(known.tier.compacted_to).min(end),
         cleaned_to: Offset::ZERO,
         epochs,
-        entries: survey.fill_gaps(chain, start..end, term, now),
+        entries: inventory.fill_gaps(chain, start..end, term, now),
         ..old
     };
     head.check().map_err(|reason| TierError::Damaged {
@@ -222,21 +222,21 @@ impl Inventory {
         present: &BTreeSet<ObjectId>,
         now: Timestamp,
     ) -> Result<Self, TierError> {
-        let (mut survey, mut gaps) = (Self::default(), Vec::new());
+        let (mut inventory, mut gaps) = (Self::default(), Vec::new());
         let mut known = BTreeSet::from_iter(with_descendants(bucket, old.log, &old.trash).await?);
         let mut unvisited = Vec::from_iter(old.entries.iter().rev().copied());
         while let Some(entry) = unvisited.pop() {
             if !entry.is_page() {
                 known.insert(entry.id);
-                survey.listed.push(entry);
+                inventory.listed.push(entry);
                 gaps.extend((entry.bytes == GAP_BYTES).then_some(entry.base()..entry.end));
-                survey
+                inventory
                     .missing
                     .extend((!present.contains(&entry.id)).then_some(entry.id));
             } else if let Some(children) = load_intact_page(bucket, old.log, entry.id).await? {
                 unvisited.extend(children.iter().rev());
             } else {
-                survey.has_missing_page = true;
+                inventory.has_missing_page = true;
                 gaps.push(entry.base()..entry.end);
             }
         }
@@ -246,14 +246,14 @@ impl Inventory {
         };
         for id in Vec::from_iter(present.difference(&known).filter(is_candidate).copied()) {
             match describe(bucket, old.log, id, now).await {
-                Ok(described) => survey.unlisted.extend([(id, described)]),
+                Ok(described) => inventory.unlisted.extend([(id, described)]),
                 Err(TierError::Missing { .. }) => {}
-                Err(error @ TierError::Damaged { .. }) => survey.damaged.push((id, error)),
+                Err(error @ TierError::Damaged { .. }) => inventory.damaged.push((id, error)),
                 Err(error) => return Err(error),
             }
         }
-        survey.drop_diverged(&old.epochs);
-        Ok(survey)
+        inventory.drop_diverged(&old.epochs);
+        Ok(inventory)
     }
 
     /// Forgets the objects of deposed leaders that end after a later leader has begun.

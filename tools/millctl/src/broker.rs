@@ -164,10 +164,10 @@ impl BrokerProcess {
                 None => return Err(self.error_with_log("it did not shut down in time")),
             }
         };
-        self.succeeded(status)
+        self.check_exit_status(status)
     }
 
-    fn succeeded(&self, status: ExitStatus) -> io::Result<()> {
+    fn check_exit_status(&self, status: ExitStatus) -> io::Result<()> {
         if status.success() {
             return Ok(());
         }
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_are_ignored() {
+    fn other_lines_are_rejected() {
         for line in [
             "",
             "hello\n",

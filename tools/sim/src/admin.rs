@@ -19,7 +19,7 @@ pub(super) async fn run(subject: &LogUnderTest, times: u64) -> Result<(), Violat
             1 => truncate(subject).await?,
             2..=4 => maintain(subject).await?,
             5 | 6 => flush(subject).await?,
-            7 => epochs(subject)?,
+            7 => check_epochs(subject)?,
             _ => change_settings(subject),
         }
         subject.start_writer();
@@ -48,9 +48,9 @@ pub(super) async fn delete_records(subject: &LogUnderTest) -> Result<(), Violati
 }
 
 async fn truncate(subject: &LogUnderTest) -> Result<(), Violation> {
-    subject.close().await;
+    subject.block_appends().await;
     let truncated = truncate_exclusively(subject).await;
-    subject.closed.set(false);
+    subject.appends_blocked.set(false);
     truncated
 }
 
@@ -67,7 +67,7 @@ async fn truncate_exclusively(subject: &LogUnderTest) -> Result<(), Violation> {
     subject.ledger.borrow_mut().begin_truncate(to);
     match subject.log.truncate(Offset(to)).await {
         Ok(()) => {
-            subject.ledger.borrow_mut().truncated(to);
+            subject.ledger.borrow_mut().finish_truncate(to);
             let end = subject.log.accepted_end().0;
             ensure!(end == to, "truncated to {to}, ends at {end}");
         }
@@ -76,7 +76,7 @@ async fn truncate_exclusively(subject: &LogUnderTest) -> Result<(), Violation> {
             // If the log still accepts appends, or will once there is space, the truncation had no
             // effect.
             if matches!(subject.log.latch_reason(), None | Some(Latch::Full)) {
-                subject.ledger.borrow_mut().not_truncated(before);
+                subject.ledger.borrow_mut().cancel_truncate(before);
             }
         }
     }
@@ -90,8 +90,8 @@ async fn maintain(subject: &LogUnderTest) -> Result<(), Violation> {
         .set(world.clock.get() + world.random_below(200) as i64);
     let (now, start) = (world.now(), subject.log.log_start().0);
     let settings = subject.settings.borrow().clone();
-    let done = subject.log.maintain(now).await;
-    trace!(world, "{} maintains: {done:?}", subject.name);
+    let result = subject.log.maintain(now).await;
+    trace!(world, "{} maintains: {result:?}", subject.name);
     let ledger = subject.ledger.borrow();
     if let (Some(ms), None) = (settings.retention_ms, settings.retention_bytes) {
         let deleted = ledger.newest_deleted(start, subject.log.log_start().0);
@@ -109,14 +109,14 @@ async fn maintain(subject: &LogUnderTest) -> Result<(), Violation> {
 
 async fn flush(subject: &LogUnderTest) -> Result<(), Violation> {
     let accepted = subject.log.accepted_end();
-    let cuts = subject.ledger.borrow().truncations();
+    let truncations = subject.ledger.borrow().truncations();
     match subject.log.flush().await {
         Ok(()) => {
             subject.observe()?;
             let durable = subject.log.durable_end();
-            let cut = subject.ledger.borrow().truncations() != cuts;
+            let was_truncated = subject.ledger.borrow().truncations() != truncations;
             ensure!(
-                durable >= accepted || cut,
+                durable >= accepted || was_truncated,
                 "flushed {accepted}, durable is {durable}"
             );
             trace!(subject.world, "{} flushed {accepted}", subject.name);
@@ -126,7 +126,7 @@ async fn flush(subject: &LogUnderTest) -> Result<(), Violation> {
     Ok(())
 }
 
-fn epochs(subject: &LogUnderTest) -> Result<(), Violation> {
+fn check_epochs(subject: &LogUnderTest) -> Result<(), Violation> {
     let end = subject.log.accepted_end();
     let (epoch, at) = subject.log.end_offset_for_epoch(subject.epoch);
     ensure!(

@@ -57,7 +57,7 @@ impl Incarnation {
         self.begin();
         for log in logs {
             if self.allowed.full {
-                log.ledger.borrow_mut().was_full();
+                log.ledger.borrow_mut().mark_disk_full();
             }
             log.damaged.set(false);
         }
@@ -230,7 +230,7 @@ impl Incarnation {
             cached: Rc::new(Cell::new(plan.settings.write_caching)),
             settings: Rc::new(RefCell::new(plan.settings)),
             appending: Rc::default(),
-            closed: Rc::default(),
+            appends_blocked: Rc::default(),
             writing: Rc::default(),
             journal: self.journals.as_ref().map(|_| storage.clone()),
         };
@@ -278,22 +278,22 @@ impl Incarnation {
     /// incarnation.
     async fn check_reopened(subject: &LogUnderTest) -> Result<bool, Violation> {
         let (start, end) = (subject.log.log_start(), subject.log.accepted_end());
-        let open = {
+        let uncertain_from = {
             let mut ledger = subject.ledger.borrow_mut();
             if subject.has_retention() {
                 let limit = ledger.end();
                 ledger.may_start_at(limit);
             }
-            ledger.reopened(start.0, end.0, subject.is_damaged())?
+            ledger.check_reopened(start.0, end.0, subject.is_damaged())?
         };
-        let Some(open) = open else {
+        let Some(uncertain_from) = uncertain_from else {
             return Ok(true);
         };
-        if !reader::adopt(subject, Offset(open)).await? {
+        if !reader::adopt(subject, Offset(uncertain_from)).await? {
             return Ok(false);
         }
         let mut ledger = subject.ledger.borrow_mut();
-        ledger.adopted()?;
+        ledger.check_adopted()?;
         ledger.check_duplicates()?;
         Ok(true)
     }

@@ -186,11 +186,11 @@ impl Journals {
     /// Between two incarnations, flips a bit in a journal, at most once per history.
     pub(super) fn flip_bit(&self, world: &World, disk: &MemoryDisk, logs: &[LogFixture]) {
         let files = disk.files(&Path::new(ROOT).join("journal"));
-        let is_rotten = logs
+        let has_flipped_bits = logs
             .iter()
             .any(|log| log.ledger.borrow().has_flipped_bits());
         let file = files.get(world.random_below(files.len() as u64) as usize);
-        let Some((path, len)) = file.filter(|_| self.flips_bit.get() && !is_rotten) else {
+        let Some((path, len)) = file.filter(|_| self.flips_bit.get() && !has_flipped_bits) else {
             return;
         };
         // Prefer one of the latest writes, because older ones are rarely needed.
@@ -232,14 +232,14 @@ impl Journals {
             return Ok(());
         };
         let storage = subject.journal.as_ref().expect("all logs share journals");
-        self.wraps_around(subject, storage).await?;
+        self.check_wraparound(subject, storage).await?;
         let now = incarnation.world.now();
         let closed = storage.close_journal(now).await;
         trace!(incarnation.world, "the journal is closed: {closed:?}");
         Ok(())
     }
 
-    async fn wraps_around(
+    async fn check_wraparound(
         &self,
         subject: &LogUnderTest,
         storage: &MemoryStorage,
@@ -248,9 +248,9 @@ impl Journals {
         let before = stats();
         // Space is not guaranteed if more than this is held permanently, or if the chunks are
         // small.
-        let is_roomy =
+        let has_space =
             self.chunk_blocks >= 8 && self.chunks >= 3 && storage.journal_held_blocks() <= 2;
-        if !is_roomy || subject.log.use_journal().await.is_err() {
+        if !has_space || subject.log.use_journal().await.is_err() {
             return Ok(());
         }
         let mut settings = subject.settings.borrow().clone();

@@ -69,13 +69,13 @@ pub(super) struct Ledger {
     /// anyway, and may reappear after the next crash.
     rolled_back: Vec<(u64, Entry)>,
     /// Everything below must survive any fault.
-    kept: u64,
+    guaranteed_end: u64,
     /// The previous durable end. Above it, bit rot may look like a torn write.
     before_last_write: u64,
     /// All past values of the durable end.
     durable_ends: BTreeSet<u64>,
     /// Everything below was visible to readers in this incarnation.
-    shown: u64,
+    visible_end: u64,
     /// The target of an unconfirmed truncation, which may or may not have happened.
     truncating: Option<u64>,
     /// Whether bits were flipped in the log's files.
@@ -83,7 +83,7 @@ pub(super) struct Ledger {
     /// The number of times that the end offset has decreased.
     truncations: u64,
     /// See [`Ledger::verdict_without_deleted`].
-    forgetful: bool,
+    was_disk_full: bool,
     /// Whether the log's removal has begun. It must be finished before the log is reopened.
     removing: bool,
 }
@@ -96,14 +96,14 @@ impl Ledger {
             rolled_back: Vec::new(),
             start: 0,
             start_limit: 0,
-            kept: 0,
+            guaranteed_end: 0,
             before_last_write: 0,
             durable_ends: BTreeSet::new(),
-            shown: 0,
+            visible_end: 0,
             truncating: None,
             corrupted: false,
             truncations: 0,
-            forgetful: false,
+            was_disk_full: false,
             removing: false,
         }
     }
@@ -130,8 +130,8 @@ impl Ledger {
     /// Returns a copy of the ledger in which only the data below `durable` is guaranteed.
     pub(super) fn as_of(&self, durable: u64) -> Self {
         let mut earlier = self.clone();
-        earlier.kept = durable;
-        earlier.shown = 0;
+        earlier.guaranteed_end = durable;
+        earlier.visible_end = 0;
         earlier
     }
 
@@ -157,12 +157,13 @@ impl Ledger {
     /// Returns an alternative valid outcome. On a full disk, old segments are deleted without a
     /// producer snapshot, so their producers are unknown after a restart.
     pub(super) fn verdict_without_deleted(&self, stamp: Stamp) -> Option<Verdict> {
-        self.forgetful.then(|| self.verdict_from(self.start, stamp))
+        self.was_disk_full
+            .then(|| self.verdict_from(self.start, stamp))
     }
 
     /// Records that the disk has been full.
-    pub(super) fn was_full(&mut self) {
-        self.forgetful = true;
+    pub(super) fn mark_disk_full(&mut self) {
+        self.was_disk_full = true;
     }
 
     fn verdict_from(&self, start: u64, stamp: Stamp) -> Verdict {
@@ -203,7 +204,7 @@ impl Ledger {
 
     /// Records an accepted batch. `may_drop` is whether a fault may have rolled back earlier
     /// unwritten batches.
-    pub(super) fn accepted(
+    pub(super) fn record_append(
         &mut self,
         base: u64,
         next: u64,
@@ -250,8 +251,8 @@ impl Ledger {
             "acknowledges up to {ack}, accepted only {}",
             self.end()
         );
-        self.shown = self.shown.max(ack);
-        self.durable(durable)
+        self.visible_end = self.visible_end.max(ack);
+        self.observe_durable_end(durable)
     }
 
     fn observe_start(&mut self, start: u64) -> Result<(), Violation> {
@@ -269,26 +270,26 @@ impl Ledger {
         Ok(())
     }
 
-    fn durable(&mut self, durable: u64) -> Result<(), Violation> {
+    fn observe_durable_end(&mut self, durable: u64) -> Result<(), Violation> {
         ensure!(
             durable <= self.end(),
             "durable up to {durable}, accepted only {}",
             self.end()
         );
-        if durable > self.kept {
-            self.before_last_write = self.kept;
-            self.durable_ends.insert(self.kept);
-            self.kept = durable;
+        if durable > self.guaranteed_end {
+            self.before_last_write = self.guaranteed_end;
+            self.durable_ends.insert(self.guaranteed_end);
+            self.guaranteed_end = durable;
         }
         Ok(())
     }
 
     /// Records a durable acknowledgement up to `next`.
     pub(super) fn record_durable_ack(&mut self, next: u64) {
-        if next > self.kept {
-            self.before_last_write = self.kept;
-            self.durable_ends.insert(self.kept);
-            self.kept = next;
+        if next > self.guaranteed_end {
+            self.before_last_write = self.guaranteed_end;
+            self.durable_ends.insert(self.guaranteed_end);
+            self.guaranteed_end = next;
         }
     }
 
@@ -325,7 +326,7 @@ impl Ledger {
 
     /// Undoes a rejected truncation. `before` is the value of [`Ledger::truncation`] before it
     /// began.
-    pub(super) fn not_truncated(&mut self, before: Option<u64>) {
+    pub(super) fn cancel_truncate(&mut self, before: Option<u64>) {
         self.truncating = before;
     }
 
@@ -349,34 +350,34 @@ impl Ledger {
     }
 
     /// Records a confirmed truncation. The batches at or above `to` must never reappear.
-    pub(super) fn truncated(&mut self, to: u64) {
+    pub(super) fn finish_truncate(&mut self, to: u64) {
         self.truncating = None;
         self.entries.split_off(&to);
         self.rolled_back.clear();
-        self.kept = self.end();
+        self.guaranteed_end = self.end();
         // The file now ends with an earlier write, of which only the truncated end is known.
-        self.durable_ends.split_off(&self.kept);
+        self.durable_ends.split_off(&self.guaranteed_end);
         self.before_last_write = self.durable_ends.last().copied().unwrap_or(0);
-        self.shown = self.shown.min(self.end());
+        self.visible_end = self.visible_end.min(self.end());
         self.truncations += 1;
     }
 
     /// Records that the log rolled back the batches from `end` on in this incarnation.
     pub(super) fn drop_from(&mut self, end: u64) -> Result<(), Violation> {
         ensure!(
-            end >= self.kept,
+            end >= self.guaranteed_end,
             "discarded data from {end}, although {} is durable",
-            self.kept
+            self.guaranteed_end
         );
         ensure!(
-            end >= self.shown,
+            end >= self.visible_end,
             "discarded data from {end}, although {} was acknowledged",
-            self.shown
+            self.visible_end
         );
-        self.cut(end)
+        self.roll_back(end)
     }
 
-    fn cut(&mut self, end: u64) -> Result<(), Violation> {
+    fn roll_back(&mut self, end: u64) -> Result<(), Violation> {
         let dropped = self.entries.split_off(&end);
         ensure!(self.end() == end, "the end {end} is inside a batch");
         self.truncations += u64::from(!dropped.is_empty());
@@ -389,7 +390,7 @@ impl Ledger {
     ///
     /// Returns the offset from which the log's content is uncertain. Pass the frames from there to
     /// the end to [`Ledger::adopt`].
-    pub(super) fn reopened(
+    pub(super) fn check_reopened(
         &mut self,
         start: u64,
         end: u64,
@@ -399,7 +400,7 @@ impl Ledger {
             !damaged || self.corrupted,
             "the log reports corruption at {end}, but none was injected"
         );
-        self.shown = 0;
+        self.visible_end = 0;
         if damaged {
             // Where the damage is below the log start, nothing is served at all.
             return Ok(None);
@@ -411,21 +412,22 @@ impl Ledger {
             .unwrap_or(u64::MAX)
             .min(match self.corrupted {
                 true => self.before_last_write,
-                false => self.kept,
+                false => self.guaranteed_end,
             });
         ensure!(
             end >= min,
             "lost durable data: ends at {end}, must reach {min}"
         );
-        let open = self.batch_with(start).unwrap_or(0).max(min).min(self.end());
-        self.rolled_back.extend(self.entries.split_off(&open));
+        let uncertain_from = self.batch_with(start).unwrap_or(0).max(min).min(self.end());
+        self.rolled_back
+            .extend(self.entries.split_off(&uncertain_from));
         self.truncating = None;
-        self.kept = end;
+        self.guaranteed_end = end;
         // Different batches may be stored above this offset later, and no write ends inside a
         // batch.
-        self.durable_ends.split_off(&(open + 1));
-        self.before_last_write = self.before_last_write.min(open);
-        Ok(Some(open))
+        self.durable_ends.split_off(&(uncertain_from + 1));
+        self.before_last_write = self.before_last_write.min(uncertain_from);
+        Ok(Some(uncertain_from))
     }
 
     /// Accepts the frames found after a crash as the log's content, if each matches an uncertain
@@ -454,12 +456,12 @@ impl Ledger {
     }
 
     /// Checks that all surviving batches were adopted.
-    pub(super) fn adopted(&mut self) -> Result<(), Violation> {
+    pub(super) fn check_adopted(&mut self) -> Result<(), Violation> {
         ensure!(
-            self.end() == self.kept,
+            self.end() == self.guaranteed_end,
             "holds {}, but reports its end at {}",
             self.end(),
-            self.kept
+            self.guaranteed_end
         );
         self.rolled_back.clear();
         self.truncations += 1;
@@ -528,7 +530,7 @@ impl Ledger {
     /// Checks that no idempotent batch is in the log twice.
     pub(super) fn check_duplicates(&self) -> Result<(), Violation> {
         let mut seen = BTreeMap::new();
-        let from = if self.forgetful { self.start } else { 0 };
+        let from = if self.was_disk_full { self.start } else { 0 };
         let entries = self.entries.iter().filter(|(_, entry)| entry.next > from);
         for (base, entry) in entries {
             let Some(stamp) = entry.sent.stamp else {
@@ -566,7 +568,7 @@ mod tests {
         });
         for base in [0, 2, 4] {
             ledger
-                .accepted(base, base + 2, 1, sent(None), false)
+                .record_append(base, base + 2, 1, sent(None), false)
                 .unwrap();
         }
         ledger.check_positions(0, 2, 2).unwrap();
@@ -576,14 +578,14 @@ mod tests {
 
     #[test]
     fn durable_records_must_be_recovered() {
-        assert!(ledger().reopened(0, 6, false).is_ok());
-        assert!(ledger().reopened(0, 4, false).is_ok());
-        assert!(ledger().reopened(0, 2, false).is_err(), "lost");
+        assert!(ledger().check_reopened(0, 6, false).is_ok());
+        assert!(ledger().check_reopened(0, 4, false).is_ok());
+        assert!(ledger().check_reopened(0, 2, false).is_err(), "lost");
         let mut short = ledger();
-        assert_eq!(short.reopened(0, 5, false), Ok(Some(4)));
-        assert!(short.adopted().is_err(), "nothing ends there");
+        assert_eq!(short.check_reopened(0, 5, false), Ok(Some(4)));
+        assert!(short.check_adopted().is_err(), "nothing ends there");
         assert!(
-            ledger().reopened(0, 4, true).is_err(),
+            ledger().check_reopened(0, 4, true).is_err(),
             "damaged without rot"
         );
     }
@@ -592,9 +594,12 @@ mod tests {
     fn bit_rot_may_lose_only_the_last_write() {
         let mut corrupted = ledger();
         corrupted.mark_corrupted();
-        assert!(corrupted.clone().reopened(0, 2, false).is_ok());
-        assert!(corrupted.clone().reopened(0, 0, false).is_err());
-        assert!(corrupted.reopened(0, 0, true).is_ok(), "refused, not lost");
+        assert!(corrupted.clone().check_reopened(0, 2, false).is_ok());
+        assert!(corrupted.clone().check_reopened(0, 0, false).is_err());
+        assert!(
+            corrupted.check_reopened(0, 0, true).is_ok(),
+            "refused, not lost"
+        );
     }
 
     #[test]
@@ -602,12 +607,15 @@ mod tests {
         let mut open = ledger();
         open.begin_truncate(2);
         for end in [2, 4, 6] {
-            assert!(open.clone().reopened(0, end, false).is_ok());
+            assert!(open.clone().check_reopened(0, end, false).is_ok());
         }
-        assert!(open.clone().reopened(0, 0, false).is_err());
-        open.truncated(2);
-        assert_eq!(open.reopened(0, 4, false), Ok(Some(2)));
-        assert!(open.adopted().is_err(), "nothing may be there any more");
+        assert!(open.clone().check_reopened(0, 0, false).is_err());
+        open.finish_truncate(2);
+        assert_eq!(open.check_reopened(0, 4, false), Ok(Some(2)));
+        assert!(
+            open.check_adopted().is_err(),
+            "nothing may be there any more"
+        );
     }
 
     #[test]
@@ -623,10 +631,15 @@ mod tests {
     #[test]
     fn visible_records_are_not_lost() {
         let mut ledger = ledger();
-        assert!(ledger.accepted(4, 6, 1, sent(None), false).is_err());
-        assert!(ledger.clone().accepted(4, 6, 1, sent(None), true).is_ok());
+        assert!(ledger.record_append(4, 6, 1, sent(None), false).is_err());
+        assert!(
+            ledger
+                .clone()
+                .record_append(4, 6, 1, sent(None), true)
+                .is_ok()
+        );
         ledger.check_positions(0, 4, 6).unwrap();
-        assert!(ledger.accepted(4, 6, 1, sent(None), true).is_err());
+        assert!(ledger.record_append(4, 6, 1, sent(None), true).is_err());
     }
 
     #[test]
@@ -646,7 +659,9 @@ mod tests {
         for batch in 0..6 {
             let base = 6 + 2 * batch;
             let sent = sent(Some(stamp(0, 2 * batch as i32)));
-            ledger.accepted(base, base + 2, 1, sent, false).unwrap();
+            ledger
+                .record_append(base, base + 2, 1, sent, false)
+                .unwrap();
         }
         assert_eq!(
             ledger.verdict(stamp(0, 10)),
@@ -663,7 +678,7 @@ mod tests {
         assert_eq!(ledger.verdict(stamp(1, 3)), Verdict::OutOfOrder);
         assert!(ledger.check_duplicates().is_ok());
         let duplicate = sent(Some(stamp(0, 0)));
-        ledger.accepted(18, 20, 1, duplicate, false).unwrap();
+        ledger.record_append(18, 20, 1, duplicate, false).unwrap();
         assert!(ledger.check_duplicates().is_err());
     }
 }

@@ -68,7 +68,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<usize, Viola
             .map_or(0, |m| m.1);
         let ledger = plan[0].ledger.borrow().as_of(durable);
         plan[0].ledger = Rc::new(RefCell::new(ledger));
-        finish(&incarnation, reopened(incarnation.clone(), plan))?;
+        finish(&incarnation, reopen_and_check(incarnation.clone(), plan))?;
     }
     Ok(disk.recorded() + 1)
 }
@@ -77,9 +77,9 @@ fn finish(
     incarnation: &Incarnation,
     body: impl Future<Output = Result<(), Violation>> + 'static,
 ) -> Result<(), Violation> {
-    let ran = incarnation.tasks.block_on(body);
+    let result = incarnation.tasks.block_on(body);
     incarnation.tasks.kill_all();
-    ran.map_err(|stalled| Violation(stalled.to_string()))?
+    result.map_err(|stalled| Violation(stalled.to_string()))?
 }
 
 async fn workload(
@@ -108,7 +108,7 @@ async fn mark(subject: LogUnderTest, disk: MemoryDisk, marks: Marks) {
     }
 }
 
-async fn reopened(incarnation: Incarnation, plans: Vec<Plan>) -> Result<(), Violation> {
+async fn reopen_and_check(incarnation: Incarnation, plans: Vec<Plan>) -> Result<(), Violation> {
     for subject in incarnation.clone().open_all(plans).await? {
         incarnation.settle(&subject).await?;
         reader::read_all(&subject).await?;

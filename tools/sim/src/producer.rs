@@ -36,7 +36,7 @@ struct State {
     /// The unacknowledged batches, oldest first.
     in_flight: VecDeque<InFlightBatch>,
     /// The last acknowledged batches.
-    done: VecDeque<InFlightBatch>,
+    acknowledged: VecDeque<InFlightBatch>,
 }
 
 #[derive(Clone, Debug)]
@@ -62,16 +62,16 @@ impl Producer {
             subject.world.pause().await;
             subject.begin_append().await;
             let should_continue = self.step(subject);
-            subject.leave();
+            subject.end_append();
             if !should_continue? {
                 return Ok(());
             }
             let in_flight = self.state.borrow().in_flight.len();
             if in_flight >= MAX_IN_FLIGHT || subject.world.one_in(3) {
-                self.collect(subject).await?;
+                self.wait_for_acks(subject).await?;
             }
         }
-        self.collect(subject).await
+        self.wait_for_acks(subject).await
     }
 
     /// Performs one append: usually a new batch, sometimes a duplicate or a sequence gap.
@@ -79,8 +79,8 @@ impl Producer {
         let (world, next) = (&subject.world, self.state.borrow().next);
         match world.random_below(12) {
             0 => {
-                if let Some(sending) = self.random_completed_batch(world) {
-                    self.send(subject, &sending)?;
+                if let Some(batch) = self.random_completed_batch(world) {
+                    self.send(subject, &batch)?;
                 }
                 Ok(true)
             }
@@ -92,13 +92,13 @@ impl Producer {
                 Ok(true)
             }
             _ => {
-                let mut sending = self.build(world, subject.id, next);
-                sending.next = self.send(subject, &sending)?;
-                let is_accepted = sending.next.is_some();
+                let mut batch = self.build(world, subject.id, next);
+                batch.next = self.send(subject, &batch)?;
+                let is_accepted = batch.next.is_some();
                 if is_accepted {
                     let mut state = self.state.borrow_mut();
-                    state.next += sending.sent.records as i32;
-                    state.in_flight.push_back(sending);
+                    state.next += batch.sent.records as i32;
+                    state.in_flight.push_back(batch);
                 }
                 Ok(is_accepted)
             }
@@ -107,22 +107,22 @@ impl Producer {
 
     fn random_completed_batch(&self, world: &World) -> Option<InFlightBatch> {
         let state = self.state.borrow();
-        let index = world.random_below(state.done.len() as u64) as usize;
-        state.done.get(index).cloned()
+        let index = world.random_below(state.acknowledged.len() as u64) as usize;
+        state.acknowledged.get(index).cloned()
     }
 
     /// Appends a batch and checks the result against the ledger's expectation.
     fn send(
         &self,
         subject: &LogUnderTest,
-        sending: &InFlightBatch,
+        batch: &InFlightBatch,
     ) -> Result<Option<Offset>, Violation> {
-        let stamp = sending.stamp();
+        let stamp = batch.stamp();
         subject.observe()?;
         let verdict = subject.ledger.borrow().verdict(stamp);
         let other = subject.ledger.borrow().verdict_without_deleted(stamp);
         trace!(subject.world, "{} {stamp:?}: {verdict:?}", subject.name);
-        let code = match subject.append(&sending.frame, &sending.sent) {
+        let code = match subject.append(&batch.frame, &batch.sent) {
             Err(AppendFailure::Violation(violation)) => return Err(violation),
             Err(AppendFailure::Rejected(code, reason)) => {
                 trace!(subject.world, "{} refused: {reason}", subject.name);
@@ -158,28 +158,28 @@ impl Producer {
     }
 
     /// Waits for the acknowledgement of everything in flight.
-    async fn collect(&self, subject: &LogUnderTest) -> Result<(), Violation> {
+    async fn wait_for_acks(&self, subject: &LogUnderTest) -> Result<(), Violation> {
         loop {
             let next = self
                 .state
                 .borrow()
                 .in_flight
                 .front()
-                .and_then(|sending| sending.next);
+                .and_then(|batch| batch.next);
             let Some(next) = next else {
                 return Ok(());
             };
-            if !subject.acknowledged(next).await? {
+            if !subject.wait_for_ack(next).await? {
                 return Ok(());
             }
             let mut state = self.state.borrow_mut();
-            let sending = state
+            let batch = state
                 .in_flight
                 .pop_front()
                 .expect("only this producer removes the batch");
-            state.done.push_back(sending);
-            if state.done.len() > MAX_IN_FLIGHT {
-                state.done.pop_front();
+            state.acknowledged.push_back(batch);
+            if state.acknowledged.len() > MAX_IN_FLIGHT {
+                state.acknowledged.pop_front();
             }
         }
     }
@@ -199,12 +199,12 @@ impl Producer {
             });
             return Ok(());
         }
-        let open = self.state.borrow().in_flight.len();
-        for index in 0..open {
+        let in_flight = self.state.borrow().in_flight.len();
+        for index in 0..in_flight {
             subject.begin_append().await;
-            let sending = self.state.borrow().in_flight[index].clone();
-            let sent = self.send(subject, &sending);
-            subject.leave();
+            let batch = self.state.borrow().in_flight[index].clone();
+            let sent = self.send(subject, &batch);
+            subject.end_append();
             let next = sent?;
             self.state.borrow_mut().in_flight[index].next = next;
             if next.is_none() {
@@ -212,16 +212,16 @@ impl Producer {
             }
             subject.world.pause().await;
         }
-        self.collect(subject).await
+        self.wait_for_acks(subject).await
     }
 
     fn has_lost(&self, subject: &LogUnderTest) -> bool {
         let ledger = subject.ledger.borrow();
-        let is_retained = |sending: &InFlightBatch| {
-            let verdict = ledger.verdict(sending.stamp());
+        let is_retained = |batch: &InFlightBatch| {
+            let verdict = ledger.verdict(batch.stamp());
             matches!(verdict, Verdict::Duplicate { .. } | Verdict::Stale)
         };
-        !self.state.borrow().done.iter().all(is_retained)
+        !self.state.borrow().acknowledged.iter().all(is_retained)
     }
 
     fn build(&self, world: &World, id: LogId, first: i32) -> InFlightBatch {
@@ -249,15 +249,15 @@ pub(super) async fn run_plain(subject: &LogUnderTest, batches: u64) -> Result<()
     for _ in 0..batches {
         subject.world.pause().await;
         subject.begin_append().await;
-        let sending = build(&subject.world, subject.id, None);
+        let batch = build(&subject.world, subject.id, None);
         let damaged = subject.world.one_in(12);
         let response = match damaged {
-            true => damaged_append(subject, &sending),
+            true => damaged_append(subject, &batch),
             false => subject
-                .append(&sending.frame, &sending.sent)
-                .map(|done| Some(done.next_offset)),
+                .append(&batch.frame, &batch.sent)
+                .map(|appended| Some(appended.next_offset)),
         };
-        subject.leave();
+        subject.end_append();
         match response {
             Err(AppendFailure::Violation(violation)) => return Err(violation),
             Err(AppendFailure::Rejected(code, reason)) => {
@@ -265,7 +265,7 @@ pub(super) async fn run_plain(subject: &LogUnderTest, batches: u64) -> Result<()
                 return Ok(());
             }
             Ok(Some(next)) if subject.world.one_in(2) => {
-                subject.acknowledged(next).await?;
+                subject.wait_for_ack(next).await?;
             }
             Ok(_) => {}
         }
@@ -276,9 +276,9 @@ pub(super) async fn run_plain(subject: &LogUnderTest, batches: u64) -> Result<()
 /// Appends one plain batch and waits for its acknowledgement. Returns `false` if it is not
 /// accepted.
 pub(super) async fn append_one(subject: &LogUnderTest) -> Result<bool, Violation> {
-    let sending = build(&subject.world, subject.id, None);
-    match subject.append(&sending.frame, &sending.sent) {
-        Ok(appended) => subject.acknowledged(appended.next_offset).await,
+    let batch = build(&subject.world, subject.id, None);
+    match subject.append(&batch.frame, &batch.sent) {
+        Ok(appended) => subject.wait_for_ack(appended.next_offset).await,
         Err(AppendFailure::Violation(violation)) => Err(violation),
         Err(AppendFailure::Rejected(code, reason)) => {
             ensure!(subject.explains(code), "a plain batch is refused: {reason}");
@@ -290,9 +290,9 @@ pub(super) async fn append_one(subject: &LogUnderTest) -> Result<bool, Violation
 /// Appends a frame with a flipped bit, which must be rejected without changing the log.
 fn damaged_append(
     subject: &LogUnderTest,
-    sending: &InFlightBatch,
+    batch: &InFlightBatch,
 ) -> Result<Option<Offset>, AppendFailure> {
-    let mut frame = sending.frame.to_vec();
+    let mut frame = batch.frame.to_vec();
     let at = subject.world.random_below(frame.len() as u64) as usize;
     if ASSIGNED.iter().any(|assigned| assigned.contains(&at)) {
         return Ok(None);

@@ -89,10 +89,10 @@ async fn read_once(
     max_bytes: usize,
 ) -> Result<Option<Offset>, Violation> {
     let end_offset = subject.log.ack_end();
-    let cuts = subject.ledger.borrow().truncations();
+    let truncations = subject.ledger.borrow().truncations();
     let read = subject.log.read(from, max_bytes, end_offset).await;
     subject.observe()?;
-    let changed = subject.ledger.borrow().truncations() != cuts || subject.is_truncating();
+    let changed = subject.ledger.borrow().truncations() != truncations || subject.is_truncating();
     let runs = match read {
         Ok(runs) => runs,
         Err(error) => {
@@ -186,7 +186,7 @@ async fn out_of_range(subject: &LogUnderTest) -> Result<(), Violation> {
 
 async fn timestamps(subject: &LogUnderTest) -> Result<(), Violation> {
     let timestamp = subject.world.clock.get() - subject.world.random_below(300) as i64;
-    let cuts = subject.ledger.borrow().truncations();
+    let truncations = subject.ledger.borrow().truncations();
     let (start, end) = (subject.log.log_start().0, subject.log.readable_end().0);
     let expected = subject
         .ledger
@@ -195,13 +195,14 @@ async fn timestamps(subject: &LogUnderTest) -> Result<(), Violation> {
     let found = match subject.log.find_timestamp(Timestamp(timestamp)).await {
         Ok(found) => found.map(|(offset, at)| (offset.0, at.0)),
         Err(error) => {
-            let changed = subject.ledger.borrow().truncations() != cuts || subject.is_truncating();
+            let changed =
+                subject.ledger.borrow().truncations() != truncations || subject.is_truncating();
             return check_expected(subject, &error, Offset(start), changed);
         }
     };
     subject.observe()?;
     let moved = subject.is_truncating()
-        || subject.ledger.borrow().truncations() != cuts
+        || subject.ledger.borrow().truncations() != truncations
         || subject.log.log_start().0 != start;
     if moved || subject.is_damaged() {
         return Ok(());

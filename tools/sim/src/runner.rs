@@ -39,17 +39,17 @@ impl fmt::Display for Failure {
 }
 
 /// One in this many histories uses a compacted log.
-const COMPACTED: u64 = 4;
+const COMPACTED_ONE_IN: u64 = 4;
 
 /// One in this many histories with journals has short incarnations.
-const SHORT_LIVED: u64 = 4;
+const SHORT_INCARNATIONS_ONE_IN: u64 = 4;
 
 /// Runs the history of `seed`. `keep_all` keeps its whole trace.
 ///
 /// # Errors
 /// [`Failure`] with the first violation, or with the message of a panic.
 pub fn run_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
-    match seed % COMPACTED {
+    match seed % COMPACTED_ONE_IN {
         0 => run_with_report(seed, keep_all, compaction::run),
         _ => run_with_report(seed, keep_all, history::run),
     }
@@ -60,7 +60,7 @@ pub fn run_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
 /// # Errors
 /// Same as [`run_history`].
 pub fn run_journaled_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
-    match seed % SHORT_LIVED {
+    match seed % SHORT_INCARNATIONS_ONE_IN {
         0 => run_with_report(seed, keep_all, short_incarnations::run),
         _ => run_with_report(seed, keep_all, history::run_journaled),
     }
@@ -102,9 +102,9 @@ pub(super) fn catch_failure<T>(
     trace: &Rc<Trace>,
     run: impl FnOnce(u64, Rc<Trace>) -> Result<T, Violation>,
 ) -> Result<T, Box<Failure>> {
-    let ran = catch_unwind(AssertUnwindSafe(|| run(seed, Rc::clone(trace))));
-    let violation = match ran {
-        Ok(Ok(done)) => return Ok(done),
+    let result = catch_unwind(AssertUnwindSafe(|| run(seed, Rc::clone(trace))));
+    let violation = match result {
+        Ok(Ok(value)) => return Ok(value),
         Ok(Err(violation)) => violation.0,
         Err(panic) => format!("panic: {}", message(panic.as_ref())),
     };

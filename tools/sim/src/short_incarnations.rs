@@ -77,7 +77,7 @@ async fn run_incarnation(incarnation: Incarnation, plans: Vec<Plan>) -> Result<(
             .set_capacity(Some(incarnation.disk.allocated()));
         subjects
             .iter()
-            .for_each(|it| it.ledger.borrow_mut().was_full());
+            .for_each(|it| it.ledger.borrow_mut().mark_disk_full());
     }
     for remaining in (0..world.random_below(MAX_STEPS + 1)).rev() {
         if remaining == 0 && world.one_in(2) {

@@ -90,7 +90,7 @@ pub(super) struct LogUnderTest {
     /// The number of appends in progress. A truncation waits until there are none.
     pub(super) appending: Rc<Cell<u32>>,
     /// Whether a truncation is waiting or running, which blocks appends.
-    pub(super) closed: Rc<Cell<bool>>,
+    pub(super) appends_blocked: Rc<Cell<bool>>,
     pub(super) writing: Rc<Cell<bool>>,
     /// The storage whose journal the log shares with others.
     pub(super) journal: Option<Storage<MemoryDisk>>,
@@ -197,7 +197,7 @@ impl LogUnderTest {
         let (base, next) = (appended.base_offset.0, appended.next_offset.0);
         if !appended.duplicate {
             let mut ledger = self.ledger.borrow_mut();
-            let accepted = ledger.accepted(base, next, epoch, sent.clone(), self.may_drop());
+            let accepted = ledger.record_append(base, next, epoch, sent.clone(), self.may_drop());
             accepted.map_err(AppendFailure::Violation)?;
             if self.has_retention() {
                 ledger.may_start_at(next);
@@ -215,12 +215,12 @@ impl LogUnderTest {
 
     /// Waits until the batch that ends at `next` is acknowledged. Returns `false` if it never will
     /// be.
-    pub(super) async fn acknowledged(&self, next: Offset) -> Result<bool, Violation> {
-        let cuts = self.ledger.borrow().truncations();
+    pub(super) async fn wait_for_ack(&self, next: Offset) -> Result<bool, Violation> {
+        let truncations = self.ledger.borrow().truncations();
         loop {
             self.observe()?;
             let is_rolled_back = next.0 > self.ledger.borrow().end();
-            if is_rolled_back || self.ledger.borrow().truncations() != cuts {
+            if is_rolled_back || self.ledger.borrow().truncations() != truncations {
                 return Ok(false);
             }
             if self.log.ack_end() >= next {
@@ -240,22 +240,22 @@ impl LogUnderTest {
 
     /// Waits until no truncation is waiting or running, then registers an append in progress.
     pub(super) async fn begin_append(&self) {
-        while self.closed.get() {
+        while self.appends_blocked.get() {
             self.wait().await;
         }
         self.appending.set(self.appending.get() + 1);
     }
 
-    pub(super) fn leave(&self) {
+    pub(super) fn end_append(&self) {
         self.appending.set(self.appending.get() - 1);
     }
 
     /// Blocks new appends and waits until none is in progress.
-    pub(super) async fn close(&self) {
-        while self.closed.get() {
+    pub(super) async fn block_appends(&self) {
+        while self.appends_blocked.get() {
             self.wait().await;
         }
-        self.closed.set(true);
+        self.appends_blocked.set(true);
         while self.appending.get() > 0 {
             self.wait().await;
         }
@@ -281,7 +281,7 @@ impl LogUnderTest {
     /// Whether a truncation is in progress or failed partway, so that data above its target may be
     /// gone from the files.
     pub(super) fn is_truncating(&self) -> bool {
-        self.closed.get() || self.ledger.borrow().is_truncating()
+        self.appends_blocked.get() || self.ledger.borrow().is_truncating()
     }
 
     /// Whether the log reports damage and therefore serves less than it holds.

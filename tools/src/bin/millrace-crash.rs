@@ -10,7 +10,7 @@ use clap::{Parser, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use millctl::broker;
 use millrace_tools::crash::churn::ChurnTest;
-use millrace_tools::crash::{CrashTest, Failed, Options, Totals};
+use millrace_tools::crash::{CrashTest, CycleFailure, Options, Totals};
 
 /// Number of cycles between progress lines when standard error is not a terminal.
 const CYCLES_PER_LINE: u64 = 50;
@@ -27,8 +27,8 @@ struct Crash {
     #[arg(long)]
     seed: Option<u64>,
     /// Workload to run while the broker is killed.
-    #[arg(long, value_enum, default_value_t = During::Produce)]
-    during: During,
+    #[arg(long, value_enum, default_value_t = Workload::Produce)]
+    during: Workload,
     /// Number of concurrent producers.
     #[arg(long, default_value_t = 3)]
     writers: usize,
@@ -46,7 +46,7 @@ struct Crash {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum During {
+enum Workload {
     /// Produce and consume.
     Produce,
     /// Create and delete topics.
@@ -88,17 +88,17 @@ fn run(crash: &Crash) -> io::Result<bool> {
         writers: crash.writers,
         partitions: crash.partitions,
     };
-    let started = Instant::now();
+    let started_at = Instant::now();
     let outcome = drive(crash.during, options)?;
     match outcome {
         Ok(totals) => {
-            let per_minute = totals.cycles as f64 * 60.0 / started.elapsed().as_secs_f64();
+            let per_minute = totals.cycles as f64 * 60.0 / started_at.elapsed().as_secs_f64();
             eprintln!("passed: {totals}; {per_minute:.0} cycles a minute");
             std::fs::remove_dir_all(&dir)?;
             Ok(true)
         }
-        Err(failed) => {
-            eprintln!("FAILED in {failed}");
+        Err(failure) => {
+            eprintln!("FAILED in {failure}");
             eprintln!(
                 "the data and the broker's log are kept in {}",
                 dir.display()
@@ -109,7 +109,7 @@ fn run(crash: &Crash) -> io::Result<bool> {
     }
 }
 
-fn drive(workload: During, options: Options) -> io::Result<Result<Totals, Failed>> {
+fn drive(workload: Workload, options: Options) -> io::Result<Result<Totals, CycleFailure>> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
@@ -126,8 +126,8 @@ fn drive(workload: During, options: Options) -> io::Result<Result<Totals, Failed
     };
     let outcome = runtime.block_on(async {
         match workload {
-            During::Produce => CrashTest::new(options).run(progress).await,
-            During::CreateDelete => ChurnTest::new(options).run(progress).await,
+            Workload::Produce => CrashTest::new(options).run(progress).await,
+            Workload::CreateDelete => ChurnTest::new(options).run(progress).await,
         }
     });
     bar.finish_and_clear();

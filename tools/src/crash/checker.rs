@@ -33,7 +33,7 @@ impl ReadRecord {
     pub fn new(offset: Offset, value: &[u8]) -> Self {
         Self {
             offset,
-            id: RecordId::of_value(value),
+            id: RecordId::from_value(value),
             fingerprint: fingerprint(value),
         }
     }
@@ -47,7 +47,7 @@ pub enum Violation {
         /// The expected offset.
         expected: Offset,
         /// The actual offset.
-        found: Offset,
+        actual: Offset,
     },
     /// The record was never sent to this partition.
     Foreign {
@@ -93,7 +93,7 @@ pub enum Violation {
         /// The acknowledged offset.
         acked_at: Offset,
         /// The actual offset.
-        found: Offset,
+        actual: Offset,
     },
 }
 
@@ -101,7 +101,10 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let describe = |id: &RecordId| format!("record {} of lane {}", id.number, id.lane);
         match self {
-            Self::NotContiguous { expected, found } => {
+            Self::NotContiguous {
+                expected,
+                actual: found,
+            } => {
                 write!(f, "found offset {found}, expected {expected}")
             }
             Self::Foreign { offset } => write!(f, "the record at offset {offset} was never sent"),
@@ -140,7 +143,7 @@ impl fmt::Display for Violation {
             Self::Moved {
                 id,
                 acked_at,
-                found,
+                actual: found,
             } => write!(
                 f,
                 "{} was acknowledged at offset {acked_at} but is at {found}",
@@ -181,7 +184,7 @@ fn check_stored(
         if offset != expected {
             violations.push(Violation::NotContiguous {
                 expected,
-                found: offset,
+                actual: offset,
             });
         }
         expected = offset.plus(1);
@@ -235,7 +238,7 @@ fn check_acknowledged(
                     violations.push(Violation::Moved {
                         id,
                         acked_at,
-                        found: offsets,
+                        actual: offsets,
                     });
                 }
                 (Some(_), _, _) => {}
@@ -264,7 +267,7 @@ mod tests {
             for lane in 0..3 {
                 let id = id(lane, number);
                 let value = id.value(b"noise");
-                ledger.sent(id, &value);
+                ledger.record_send(id, &value);
                 let offset = if lane == 2 {
                     Offset(number)
                 } else {
@@ -330,7 +333,7 @@ mod tests {
         let reported = violations(&ledger, &read);
         assert!(reported.contains(&Violation::NotContiguous {
             expected: Offset(4),
-            found: Offset(5)
+            actual: Offset(5)
         }));
         assert!(reported.contains(&Violation::Lost {
             id: id(0, 2),
@@ -418,11 +421,11 @@ mod tests {
             ..last
         });
         let reported = check(0, &before, &after, Offset(0), &read);
-        let (acked_at, found) = (Offset(11), Offset(12));
+        let (acked_at, actual) = (Offset(11), Offset(12));
         assert!(reported.contains(&Violation::Moved {
             id: id(1, 5),
             acked_at,
-            found
+            actual
         }));
     }
 

@@ -24,7 +24,7 @@ use millrace_client::{
 };
 use tokio::task::JoinSet;
 
-use super::run::{Failed, Options, Totals};
+use super::run::{CycleFailure, Options, Totals};
 
 /// Number of topic names that are repeatedly created and deleted.
 const NAMES: usize = 12;
@@ -96,12 +96,12 @@ impl ChurnTest {
     ///
     /// # Errors
     /// The first failure.
-    pub async fn run(mut self, mut progress: impl FnMut(&Totals)) -> Result<Totals, Failed> {
+    pub async fn run(mut self, mut progress: impl FnMut(&Totals)) -> Result<Totals, CycleFailure> {
         while self.totals.cycles < self.options.cycles {
             let outcome = self.cycle().await;
-            outcome.map_err(|message| Failed {
+            outcome.map_err(|message| CycleFailure {
                 cycle: self.totals.cycles,
-                what: message,
+                message,
             })?;
             self.totals.cycles += 1;
             progress(&self.totals);
@@ -111,9 +111,9 @@ impl ChurnTest {
 
     /// Starts the broker, checks its topics, and creates and deletes topics until the kill.
     async fn cycle(&mut self) -> Result<(), String> {
-        let started = Instant::now();
+        let started_at = Instant::now();
         let (broker, address) = self.command.start().await.map_err(describe)?;
-        self.totals.max_startup_time = self.totals.max_startup_time.max(started.elapsed());
+        self.totals.max_startup_time = self.totals.max_startup_time.max(started_at.elapsed());
         let trust = Trust::FirstUse(self.options.dir.join("known_brokers"));
         let mut connect = ConnectOptions::new(address, trust);
         connect.request_timeout = REQUEST_TIMEOUT;

@@ -23,22 +23,22 @@ type ReadRecords = Arc<Mutex<Vec<Vec<ReadRecord>>>>;
 
 /// The running consumers, one per topic.
 #[derive(Debug)]
-pub(super) struct Followers(Vec<Follower>);
+pub(super) struct TailConsumers(Vec<TailConsumer>);
 
 #[derive(Debug)]
-struct Follower {
+struct TailConsumer {
     topic: WrittenTopic,
     records: ReadRecords,
     task: JoinHandle<Result<(), ClientError>>,
 }
 
-impl Followers {
+impl TailConsumers {
     /// Starts consuming these topics.
     pub(super) fn start(client: &Client, topics: &[WrittenTopic]) -> Self {
         Self(
             topics
                 .iter()
-                .map(|topic| Follower::start(client.clone(), topic.clone()))
+                .map(|topic| TailConsumer::start(client.clone(), topic.clone()))
                 .collect(),
         )
     }
@@ -49,17 +49,17 @@ impl Followers {
     /// A description of the failure.
     pub(super) async fn finish(self, ledger: &SharedLedger) -> Result<(), String> {
         let ledger = ledger.snapshot();
-        for mut follower in self.0 {
-            let sent = follower.topic.records_in(&ledger);
-            let records = follower.wait_for(sent).await?;
-            check_topic(&follower.topic, &ledger, &ledger, &records)
+        for mut consumer in self.0 {
+            let sent = consumer.topic.records_in(&ledger);
+            let records = consumer.wait_for(sent).await?;
+            check_topic(&consumer.topic, &ledger, &ledger, &records)
                 .map_err(|message| format!("in the records that the follower read, {message}"))?;
         }
         Ok(())
     }
 }
 
-impl Follower {
+impl TailConsumer {
     fn start(client: Client, topic: WrittenTopic) -> Self {
         let records = ReadRecords::new(Mutex::new(vec![Vec::new(); topic.partitions as usize]));
         let task = tokio::spawn(follow(client, topic.clone(), Arc::clone(&records)));

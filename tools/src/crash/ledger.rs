@@ -36,7 +36,7 @@ impl RecordId {
 
     /// Parses the ID at the start of `value`.
     #[must_use]
-    pub fn of_value(value: &[u8]) -> Option<Self> {
+    pub fn from_value(value: &[u8]) -> Option<Self> {
         let (lane, rest) = value.split_first_chunk()?;
         let (number, _) = rest.split_first_chunk()?;
         Some(Self {
@@ -118,7 +118,7 @@ impl Ledger {
     ///
     /// # Panics
     /// If `id` is not the lane's next ID.
-    pub fn sent(&mut self, id: RecordId, value: &[u8]) {
+    pub fn record_send(&mut self, id: RecordId, value: &[u8]) {
         assert_eq!(id, self.next_id(id.lane), "records are entered in order");
         let record = SentRecord {
             fingerprint: fingerprint(value),
@@ -143,7 +143,7 @@ impl Ledger {
     }
 
     /// Returns, for each lane with unacknowledged records, the first such record and their count.
-    pub fn awaiting(&self) -> impl Iterator<Item = (RecordId, usize)> {
+    pub fn unacknowledged(&self) -> impl Iterator<Item = (RecordId, usize)> {
         (0..)
             .zip(&self.lanes)
             .filter_map(|(lane, Lane { sent, .. })| {

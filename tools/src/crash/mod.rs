@@ -20,7 +20,7 @@ mod writers;
 
 use std::net::{SocketAddr, UdpSocket};
 
-pub use run::{CrashTest, Failed, Options, Totals};
+pub use run::{CrashTest, CycleFailure, Options, Totals};
 
 /// Returns a free address for a broker that restarts. Its port is below Linux's ephemeral range, so
 /// no client can take it while the broker is down.

@@ -14,7 +14,7 @@ use millctl::broker::{BrokerCommand, BrokerProcess};
 use millrace_client::{Client, ClientError, ConnectOptions, LogId, PartitionId, Topic, Trust};
 use tokio::task::JoinHandle;
 
-use super::follower::Followers;
+use super::follower::TailConsumers;
 use super::plan::{Check, Cycle};
 use super::reader::check_everything;
 use super::writers::{SharedLedger, Writers, WrittenTopic};
@@ -110,20 +110,20 @@ impl fmt::Display for Totals {
 
 /// A test failure, described for the engineer who reproduces it.
 #[derive(Clone, Debug)]
-pub struct Failed {
+pub struct CycleFailure {
     /// The failing cycle, counted from 0.
     pub cycle: u64,
     /// A description of the failure.
-    pub what: String,
+    pub message: String,
 }
 
-impl fmt::Display for Failed {
+impl fmt::Display for CycleFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cycle {}: {}", self.cycle, self.what)
+        write!(f, "cycle {}: {}", self.cycle, self.message)
     }
 }
 
-impl std::error::Error for Failed {}
+impl std::error::Error for CycleFailure {}
 
 /// The crash test.
 #[derive(Debug)]
@@ -141,7 +141,7 @@ struct Generation {
     topics: Vec<WrittenTopic>,
     ledger: SharedLedger,
     writers: Writers,
-    followers: Followers,
+    consumers: TailConsumers,
 }
 
 impl CrashTest {
@@ -170,11 +170,11 @@ impl CrashTest {
     ///
     /// # Errors
     /// The first failure. The directory keeps the data and the log for analysis.
-    pub async fn run(mut self, mut progress: impl FnMut(&Totals)) -> Result<Totals, Failed> {
+    pub async fn run(mut self, mut progress: impl FnMut(&Totals)) -> Result<Totals, CycleFailure> {
         let outcome = self.run_cycles(&mut progress).await;
-        outcome.map_err(|message| Failed {
+        outcome.map_err(|message| CycleFailure {
             cycle: self.totals.cycles,
-            what: message,
+            message,
         })?;
         Ok(self.totals)
     }
@@ -206,7 +206,7 @@ impl CrashTest {
         let mut interrupted = None;
         match plan.check {
             Check::Skip => {}
-            Check::Full => self.checked(generation.check().await)?,
+            Check::Full => self.record_check(generation.check().await)?,
             Check::Interrupted => {
                 interrupted = Some(generation.check());
                 tokio::time::sleep(plan.run.mul_f64(self.rng.f64() / 4.0)).await;
@@ -225,16 +225,16 @@ impl CrashTest {
         self.totals.kills += plan.kills();
         let broker = self.start().await?;
         if let Some(check) = interrupted {
-            self.checked(check.await)?;
+            self.record_check(check.await)?;
         }
-        generation.writers.failure().await?;
+        generation.writers.check_running().await?;
         Ok(broker)
     }
 
     async fn start(&mut self) -> Result<BrokerProcess, String> {
-        let started = Instant::now();
+        let started_at = Instant::now();
         let (broker, _) = self.command.start().await.map_err(describe)?;
-        self.last_startup_time = started.elapsed();
+        self.last_startup_time = started_at.elapsed();
         self.totals.max_startup_time = self.totals.max_startup_time.max(self.last_startup_time);
         Ok(broker)
     }
@@ -266,7 +266,7 @@ impl CrashTest {
         let count = self.options.writers;
         let writers = Writers::start(count, &connect, &topics, &ledger, &mut self.rng).await?;
         Ok(Generation {
-            followers: Followers::start(&client, &topics),
+            consumers: TailConsumers::start(&client, &topics),
             client,
             topics,
             ledger,
@@ -280,7 +280,7 @@ impl CrashTest {
             topics,
             ledger,
             writers,
-            followers,
+            consumers,
         } = generation;
         if let Err(error) = writers.finish().await {
             let state = self.describe(&client, &topics, &ledger).await;
@@ -294,7 +294,7 @@ impl CrashTest {
             ));
         }
         self.totals.acknowledged += acknowledged;
-        followers.finish(&ledger).await?;
+        consumers.finish(&ledger).await?;
         let read = check_everything(client.clone(), topics.clone(), ledger).await?;
         self.totals.checks += 1;
         self.totals.records_checked += read;
@@ -319,7 +319,7 @@ impl CrashTest {
     ) -> String {
         let mut text = String::new();
         let ledger = ledger.snapshot();
-        for (id, count) in ledger.awaiting() {
+        for (id, count) in ledger.unacknowledged() {
             let partition = ledger.lanes[id.lane as usize].partition;
             text += &format!(
                 "  lane {} into partition {partition} awaits {count} from record {} on\n",
@@ -347,7 +347,7 @@ impl CrashTest {
         saved.map_or_else(describe, |()| text)
     }
 
-    fn checked(
+    fn record_check(
         &mut self,
         outcome: Result<Result<u64, String>, tokio::task::JoinError>,
     ) -> Result<(), String> {
@@ -364,7 +364,7 @@ impl Generation {
         let before = self.ledger.with(|ledger| ledger.acknowledged());
         let deadline = Instant::now() + WRITE_TIMEOUT;
         while self.ledger.with(|ledger| ledger.acknowledged()) == before {
-            self.writers.failure().await?;
+            self.writers.check_running().await?;
             if Instant::now() > deadline {
                 return Err("acknowledgements have stopped".into());
             }

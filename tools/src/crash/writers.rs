@@ -36,9 +36,9 @@ pub(super) struct SharedLedger(Arc<Mutex<Ledger>>);
 
 impl SharedLedger {
     /// Reads or writes the ledger.
-    pub(super) fn with<T>(&self, use_it: impl FnOnce(&mut Ledger) -> T) -> T {
+    pub(super) fn with<T>(&self, access: impl FnOnce(&mut Ledger) -> T) -> T {
         // A writer that panicked has failed the test already.
-        use_it(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns a copy of the current ledger.
@@ -126,7 +126,7 @@ impl Writers {
     ///
     /// # Errors
     /// A description of why a writer stopped.
-    pub(super) async fn failure(&mut self) -> Result<(), String> {
+    pub(super) async fn check_running(&mut self) -> Result<(), String> {
         let Some(ended) = self.tasks.iter_mut().find(|task| task.is_finished()) else {
             return Ok(());
         };
@@ -205,7 +205,7 @@ impl Writer {
                 let (id, value) = self.ledger.with(|ledger| {
                     let id = ledger.next_id(stream.lanes[partition as usize]);
                     let value = id.value(&noise[..len]);
-                    ledger.sent(id, &value);
+                    ledger.record_send(id, &value);
                     (id, value)
                 });
                 let record = ProducerRecord::new(value).to_partition(PartitionId(partition));

@@ -64,9 +64,9 @@ impl Target {
         for (run, valid) in (0..).zip(&self.corpus) {
             self.run_one(valid, run)?;
         }
-        let started = Instant::now();
+        let started_at = Instant::now();
         let mut run = 0;
-        while !budget.is_spent(run, started) {
+        while !budget.is_spent(run, started_at) {
             self.run_one(&mutate::input(&mut rng, &self.corpus), run)?;
             run += 1;
         }
@@ -87,11 +87,11 @@ impl Target {
 }
 
 impl Budget {
-    fn is_spent(self, runs: u64, started: Instant) -> bool {
+    fn is_spent(self, runs: u64, started_at: Instant) -> bool {
         match self {
             Self::Runs(max) => runs >= max,
             Self::Time(limit) => {
-                runs.is_multiple_of(RUNS_PER_CLOCK_READ) && started.elapsed() >= limit
+                runs.is_multiple_of(RUNS_PER_CLOCK_READ) && started_at.elapsed() >= limit
             }
         }
     }

@@ -13,7 +13,7 @@ const MAX_MUTATIONS: usize = 6;
 const MAX_RUN_LEN: usize = 64;
 
 /// Boundary values for lengths, counts and offsets.
-const EDGES: [u64; 14] = [
+const BOUNDARY_VALUES: [u64; 14] = [
     0,
     1,
     2,
@@ -42,7 +42,7 @@ pub fn input(rng: &mut Rng, corpus: &[Vec<u8>]) -> Vec<u8> {
         splice(rng, &mut input, corpus);
     }
     for _ in 0..rng.usize(1..=MAX_MUTATIONS) {
-        change(rng, &mut input);
+        mutate_once(rng, &mut input);
     }
     input.truncate(MAX_INPUT_LEN);
     input
@@ -55,7 +55,7 @@ fn splice(rng: &mut Rng, input: &mut Vec<u8>, corpus: &[Vec<u8>]) {
     }
 }
 
-fn change(rng: &mut Rng, input: &mut Vec<u8>) {
+fn mutate_once(rng: &mut Rng, input: &mut Vec<u8>) {
     if input.is_empty() {
         input.extend(std::iter::repeat_with(|| rng.u8(..)).take(MAX_RUN_LEN));
         return;
@@ -65,7 +65,7 @@ fn change(rng: &mut Rng, input: &mut Vec<u8>) {
     match rng.u8(..9) {
         0 => input[at] ^= 1 << rng.u8(..8),
         1 => input[at] = rng.u8(..),
-        2 | 3 => write_edge(rng, input, at),
+        2 | 3 => write_boundary_value(rng, input, at),
         4 => nudge(rng, input, at),
         5 => input.truncate(at),
         6 => drop(input.drain(at..at + run)),
@@ -79,13 +79,13 @@ fn change(rng: &mut Rng, input: &mut Vec<u8>) {
 }
 
 /// Overwrites 1, 2, 4 or 8 bytes with a boundary value, in either byte order.
-fn write_edge(rng: &mut Rng, input: &mut [u8], at: usize) {
+fn write_boundary_value(rng: &mut Rng, input: &mut [u8], at: usize) {
     let width = (1 << rng.usize(..4)).min(input.len() - at);
-    let edge = EDGES[rng.usize(..EDGES.len())];
+    let value = BOUNDARY_VALUES[rng.usize(..BOUNDARY_VALUES.len())];
     let bytes = if rng.bool() {
-        edge.to_le_bytes()
+        value.to_le_bytes()
     } else {
-        (edge << (64 - 8 * width as u64)).to_be_bytes()
+        (value << (64 - 8 * width as u64)).to_be_bytes()
     };
     input[at..at + width].copy_from_slice(&bytes[..width]);
 }

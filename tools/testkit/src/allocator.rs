@@ -1,6 +1,6 @@
 //! An allocator that counts the allocations of each thread.
 //!
-//! The counters stay at zero unless the test binary installs [`Counting`] as its
+//! The counters stay at zero unless the test binary installs [`CountingAllocator`] as its
 //! `#[global_allocator]`.
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -13,11 +13,11 @@ thread_local! {
 }
 
 /// The system allocator, with counters.
-pub struct Counting;
+pub struct CountingAllocator;
 
 // SAFETY: every call is forwarded unchanged to the system allocator. The counters are thread-local
 // cells, which do not allocate.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED_BYTES.set(ALLOCATED_BYTES.get() + layout.size());
         LIVE_BYTES.set(LIVE_BYTES.get() + layout.size().cast_signed());

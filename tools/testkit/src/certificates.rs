@@ -48,7 +48,7 @@ impl CertificateAuthority {
         self.issue(&[name], Expiry::Future)
     }
 
-    pub fn issue(&self, names: &[PeerName], until: Expiry) -> Files {
+    pub fn issue(&self, names: &[PeerName], expiry: Expiry) -> Files {
         let mut sans: Vec<String> = names.iter().map(PeerName::to_string).collect();
         sans.push("localhost".to_owned());
         let mut params = CertificateParams::new(sans).unwrap();
@@ -56,21 +56,21 @@ impl CertificateAuthority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        if until == Expiry::Past {
+        if expiry == Expiry::Past {
             params.not_before = date_time_ymd(2001, 1, 1);
             params.not_after = date_time_ymd(2002, 1, 1);
         }
         let pair = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&pair, &self.issuer).unwrap();
         let dir = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
-        let written = |name: &str, text: String| {
+        let write_file = |name: &str, text: String| {
             let path: &Path = &dir.join(name);
             fs::write(path, text).unwrap();
             path.to_owned()
         };
         Files {
-            certificate: written("cert.pem", certificate.pem()),
-            key: written("key.pem", pair.serialize_pem()),
+            certificate: write_file("cert.pem", certificate.pem()),
+            key: write_file("key.pem", pair.serialize_pem()),
             authority: self.file(),
         }
     }

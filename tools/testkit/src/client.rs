@@ -45,7 +45,7 @@ impl Kafka {
     }
 
     /// Sets the `client.id`.
-    pub fn called(mut self, client_id: &'static str) -> Self {
+    pub fn with_client_id(mut self, client_id: &'static str) -> Self {
         self.client_id = client_id;
         self
     }

@@ -203,23 +203,26 @@ pub fn init(
 
 /// The values that a consumer returns, without markers and filtered by isolation level.
 pub fn visible_values(kafka: &mut Kafka, topic: &str, isolation: i8) -> Vec<String> {
-    try_seen(kafka, topic, isolation).unwrap()
+    try_visible_values(kafka, topic, isolation).unwrap()
 }
 
 /// Like [`visible_values`], but returns the error code of a failed fetch.
-pub fn try_seen(kafka: &mut Kafka, topic: &str, isolation: i8) -> Result<Vec<String>, ErrorCode> {
+pub fn try_visible_values(
+    kafka: &mut Kafka,
+    topic: &str,
+    isolation: i8,
+) -> Result<Vec<String>, ErrorCode> {
     let (mut values, mut offset) = (Vec::new(), 0);
     loop {
         let data = read(kafka, topic, offset, isolation);
         if data.error_code != 0 {
             return Err(ErrorCode::from_i16(data.error_code));
         }
-        let aborted = data.aborted_transactions.clone().unwrap_or_default();
+        let mut aborted = data.aborted_transactions.clone().unwrap_or_default();
         let all_batches = batches(&data);
         if all_batches.is_empty() {
             return Ok(values);
         }
-        let mut ended: Vec<i64> = Vec::new();
         for batch in &all_batches {
             let checked = RecordBatch::check(batch).unwrap();
             let header = checked.header();
@@ -228,13 +231,12 @@ pub fn try_seen(kafka: &mut Kafka, topic: &str, isolation: i8) -> Result<Vec<Str
                 + i64::from(header.last_offset_delta)
                 + 1;
             if header.attributes.is_control() {
-                ended.push(producer);
+                aborted.retain(|it| it.producer_id != producer || it.first_offset >= offset);
                 continue;
             }
             let is_aborted = aborted.iter().any(|aborted| {
                 aborted.producer_id == producer
                     && aborted.first_offset <= i64::try_from(header.base_offset.0).unwrap()
-                    && !ended.contains(&producer)
             });
             if header.attributes.is_transactional() && isolation == COMMITTED && is_aborted {
                 continue;

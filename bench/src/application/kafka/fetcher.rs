@@ -187,7 +187,7 @@ impl Fetcher {
             let (partition, next) = (data.partition_index as usize, batch.next_offset().0);
             let from = position.fetch_max(next, Ordering::Relaxed);
             if batch.header.attributes.is_control() {
-                self.member.reach(partition, next);
+                self.member.record_position(partition, next);
                 continue;
             }
             let (batch, mut result) = (RecordBatch::check(&batch.bytes)?, Ok(()));
@@ -214,13 +214,14 @@ impl Fetcher {
         let ends = self.cluster.offsets(self.topic(), StartFrom::Tail).await?;
         self.member
             .account()
-            .tally
+            .results
             .error("Fetch: OFFSET_OUT_OF_RANGE; records were deleted or truncated");
         for partition in partitions {
             let (index, position) = (*partition as usize, &self.positions[partition]);
             position.fetch_min(ends.get(index).copied().unwrap_or(0), Ordering::Relaxed);
             position.fetch_max(starts.get(index).copied().unwrap_or(0), Ordering::Relaxed);
-            self.member.reach(index, position.load(Ordering::Relaxed));
+            self.member
+                .record_position(index, position.load(Ordering::Relaxed));
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ use crate::kafka::{Cluster, Coordinator, CoordinatorKey, KafkaError};
 const TIMEOUT_MS: i32 = 30_000;
 
 /// The heartbeat interval, which bounds how late a member learns of a rebalance.
-const HEARTBEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Joins the group and consumes until the member's departure.
 pub(in crate::application) async fn consume(
@@ -138,7 +138,7 @@ impl Session<'_> {
             .call(request, |response| response.error_code)
             .await?;
         let (_, mut assignment) = ConsumerProtocolAssignment::decode(synced.assignment)?;
-        self.committed(
+        self.committed_positions(
             assignment
                 .assigned_partitions
                 .pop()
@@ -173,7 +173,10 @@ impl Session<'_> {
         assignments.collect()
     }
 
-    async fn committed(&mut self, partition_indexes: Vec<i32>) -> Result<Positions, KafkaError> {
+    async fn committed_positions(
+        &mut self,
+        partition_indexes: Vec<i32>,
+    ) -> Result<Positions, KafkaError> {
         let request = OffsetFetchRequest {
             group_id: self.group_id.clone(),
             topics: Some(vec![OffsetFetchRequestTopic {
@@ -206,8 +209,10 @@ impl Session<'_> {
     /// Sends heartbeats and commits until one fails, as it does when a rebalance starts.
     async fn maintain(&mut self, positions: &Positions) -> Result<Infallible, KafkaError> {
         let interval = self.member.ledger.plan.commit_interval;
-        let (mut heartbeat_at, mut commit_at) =
-            (Instant::now() + HEARTBEAT, Instant::now() + interval);
+        let (mut heartbeat_at, mut commit_at) = (
+            Instant::now() + HEARTBEAT_INTERVAL,
+            Instant::now() + interval,
+        );
         loop {
             tokio::time::sleep_until(heartbeat_at.min(commit_at)).await;
             if commit_at < heartbeat_at {
@@ -215,7 +220,7 @@ impl Session<'_> {
                 self.commit(positions).await?;
                 continue;
             }
-            heartbeat_at = Instant::now() + HEARTBEAT;
+            heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
             let request = HeartbeatRequest {
                 group_id: self.group_id.clone(),
                 generation_id: self.generation,

@@ -273,7 +273,7 @@ impl Producer {
                     "a producer's connection to {} failed: {error}",
                     broker.address
                 );
-                self.ledger.account(self.index).tally.error(failure);
+                self.ledger.account(self.index).results.error(failure);
                 broker.requests = None;
                 for batch in std::mem::take(&mut broker.in_flight).into_iter().flatten() {
                     self.retry(batch);
@@ -326,7 +326,7 @@ impl Producer {
                     ) {
                         self.ledger
                             .account(self.index)
-                            .tally
+                            .results
                             .error(format!("Produce: {code} (retried)"));
                     }
                     self.retry(batch);

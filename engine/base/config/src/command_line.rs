@@ -229,11 +229,11 @@ pub fn write_manual(output_dir: &Path) -> io::Result<()> {
         .mut_args(|arg| arg.hide_short_help(false));
     command.build();
     // Every subcommand accepts the settings as flags, but only the main page lists them.
-    let on_first_page = |arg: Arg| {
+    let hide_settings = |arg: Arg| {
         let hidden = arg.is_hide_set() || arg.is_global_set();
         arg.hide(hidden)
     };
-    let command = command.mut_subcommands(|inner| inner.mut_args(on_first_page));
+    let command = command.mut_subcommands(|inner| inner.mut_args(hide_settings));
     clap_mangen::generate_to(command, output_dir)?;
     std::fs::write(output_dir.join("millrace.toml.5"), config::manual())
 }
@@ -245,13 +245,13 @@ fn flags(matches: &ArgMatches) -> Vec<(&'static str, String)> {
             .map(|text| (name, text.clone()))
     };
     let keys = KEYS.iter().map(|key| key.name);
-    keys.chain(names_of_kafka())
+    keys.chain(kafka_setting_names())
         .filter_map(flag_value)
         .collect()
 }
 
 /// Returns the names of implemented Kafka settings that are not configuration keys.
-fn names_of_kafka() -> impl Iterator<Item = &'static str> {
+fn kafka_setting_names() -> impl Iterator<Item = &'static str> {
     let supported = catalogue::brokers().filter(|setting| setting.no_effect_reason().is_none());
     let names = supported.map(|setting| setting.row.name);
     names.filter(|name| KEYS.iter().all(|key| key.name != *name))
@@ -303,7 +303,7 @@ fn command() -> Command {
             .help_heading("Settings")
             .global(true)
     });
-    let of_kafka = names_of_kafka().map(|name| {
+    let kafka_flags = kafka_setting_names().map(|name| {
         Arg::new(name)
             .long(name.replace('.', "-"))
             .value_name("VALUE")
@@ -324,7 +324,7 @@ fn command() -> Command {
         .after_help(EXIT_CODES)
         .arg(file)
         .args(settings)
-        .args(of_kafka)
+        .args(kafka_flags)
         .subcommand(
             Command::new("serve")
                 .aliases(["start", "run"])

@@ -54,10 +54,10 @@ pub use upgrades::{
 /// The subdirectory that holds the cluster metadata.
 pub const METADATA_DIR: &str = "metadata";
 
-const CLEAN: &str = "clean-shutdown";
+const CLEAN_MARKER: &str = "clean-shutdown";
 
 /// The prefix of the broker epoch in the clean-shutdown marker.
-const CLEAN_EPOCH: &str = "broker.epoch=";
+const EPOCH_PREFIX: &str = "broker.epoch=";
 
 /// How the previous run on a data directory ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +121,7 @@ impl DataDir {
         let mut locks = vec![lock(path)?];
         let stored = read_meta(path, node)?;
         check_cluster(path, stored.as_ref(), cluster)?;
-        let clean = path.join(CLEAN);
+        let clean = path.join(CLEAN_MARKER);
         let last_shutdown = match &stored {
             None => LastShutdown::None,
             Some(_) if clean.exists() => LastShutdown::Clean,
@@ -136,7 +136,7 @@ impl DataDir {
             |it: &Arc<DirectoryState>| it.failure().is_some() || has_logs(it.path());
         let previous_broker_epoch =
             match directories.all().iter().any(may_have_logs) && !directories.is_rebuilt() {
-                true => read_clean(&clean)?,
+                true => read_clean_marker(&clean)?,
                 false => Some(NO_LOGS),
             };
         remove_unfinished_journals(path);
@@ -176,7 +176,7 @@ impl DataDir {
     /// # Errors
     /// The marker cannot be written or synced.
     pub fn mark_clean(&self) -> Result<(), DataDirError> {
-        self.write_clean("")
+        self.write_clean_marker("")
     }
 
     /// Like [`Self::mark_clean`], but also records the current broker epoch (replication rule R11:
@@ -184,11 +184,11 @@ impl DataDir {
     ///
     /// # Errors
     /// The marker cannot be written or synced.
-    pub fn mark_clean_of(&self, broker_epoch: BrokerEpoch) -> Result<(), DataDirError> {
-        self.write_clean(&format!("{CLEAN_EPOCH}{broker_epoch}\n"))
+    pub fn mark_clean_with_epoch(&self, broker_epoch: BrokerEpoch) -> Result<(), DataDirError> {
+        self.write_clean_marker(&format!("{EPOCH_PREFIX}{broker_epoch}\n"))
     }
 
-    fn write_clean(&self, text: &str) -> Result<(), DataDirError> {
+    fn write_clean_marker(&self, text: &str) -> Result<(), DataDirError> {
         // A directory that has failed may lack records that were acknowledged from memory.
         if self
             .directories
@@ -198,7 +198,7 @@ impl DataDir {
         {
             return Ok(());
         }
-        let path = self.path.join(CLEAN);
+        let path = self.path.join(CLEAN_MARKER);
         let mut file = File::create(&path).map_err(io_error("create", &path))?;
         file.write_all(text.as_bytes())
             .map_err(io_error("write", &path))?;
@@ -255,7 +255,7 @@ fn has_logs(path: &Path) -> bool {
 
 /// Reads the broker epoch from the clean-shutdown marker. Returns `None` if the broker had no epoch
 /// or the marker is missing or truncated; the broker is then assumed to have lost data.
-fn read_clean(path: &Path) -> Result<Option<BrokerEpoch>, DataDirError> {
+fn read_clean_marker(path: &Path) -> Result<Option<BrokerEpoch>, DataDirError> {
     let text = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("open", path)(error)),
@@ -267,7 +267,7 @@ fn read_clean(path: &Path) -> Result<Option<BrokerEpoch>, DataDirError> {
             String::from_utf8_lossy(&bytes).into_owned()
         }
     };
-    let line = text.strip_prefix(CLEAN_EPOCH);
+    let line = text.strip_prefix(EPOCH_PREFIX);
     let number = line.and_then(|line| line.strip_suffix('\n'));
     Ok(number.and_then(|number| number.parse().ok()))
 }

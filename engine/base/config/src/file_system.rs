@@ -28,18 +28,18 @@ pub struct Space {
 pub fn space(path: &Path) -> io::Result<Space> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     // SAFETY: an all-zero statvfs is a valid value of that plain struct.
-    let mut response: libc::statvfs = unsafe { std::mem::zeroed() };
+    let mut stats: libc::statvfs = unsafe { std::mem::zeroed() };
     // SAFETY: the path is NUL-terminated, and the struct is initialized and writable.
-    if unsafe { libc::statvfs(path.as_ptr(), &raw mut response) } != 0 {
+    if unsafe { libc::statvfs(path.as_ptr(), &raw mut stats) } != 0 {
         return Err(io::Error::last_os_error());
     }
     Ok(Space {
-        total: response.f_blocks.saturating_mul(response.f_frsize),
-        used: response
+        total: stats.f_blocks.saturating_mul(stats.f_frsize),
+        used: stats
             .f_blocks
-            .saturating_sub(response.f_bfree)
-            .saturating_mul(response.f_frsize),
-        usable: response.f_bavail.saturating_mul(response.f_frsize),
+            .saturating_sub(stats.f_bfree)
+            .saturating_mul(stats.f_frsize),
+        usable: stats.f_bavail.saturating_mul(stats.f_frsize),
     })
 }
 

@@ -57,9 +57,9 @@ impl Log {
         self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn exchange(&self, levels: &Levels) {
-        let is_exchanged = (self.reload)(levels.effective().filter());
-        assert!(is_exchanged, "the subscriber lives as long as the process");
+    fn apply(&self, levels: &Levels) {
+        let is_reloaded = (self.reload)(levels.effective().filter());
+        assert!(is_reloaded, "the subscriber lives as long as the process");
     }
 }
 
@@ -121,12 +121,12 @@ pub fn configure(effective: &Effective) {
     if levels.configured != configured {
         levels.configured = configured;
         levels.overrides.clear();
-        log.exchange(&levels);
+        log.apply(&levels);
     }
 }
 
 /// Disables logging because the process is exiting.
-pub fn end() {
+pub fn disable() {
     if let Some(log) = LOG.get() {
         (log.reload)(EnvFilter::new("off"));
     }
@@ -173,13 +173,13 @@ pub fn loggers() -> Vec<(String, String)> {
         return Vec::new();
     };
     let levels = log.levels();
-    let in_force = levels.effective();
+    let effective = levels.effective();
     let mut names: Vec<String> = known_loggers().collect();
     names.extend(levels.overrides.keys().cloned());
     names.sort_unstable();
     names.dedup();
     let with_level = |name: String| {
-        let level = in_force.level_of(&name).to_uppercase();
+        let level = effective.level_of(&name).to_uppercase();
         (name.replace("::", "."), level)
     };
     names.into_iter().map(with_level).collect()
@@ -187,23 +187,26 @@ pub fn loggers() -> Vec<(String, String)> {
 
 fn known_loggers() -> impl Iterator<Item = String> {
     let modules = MODULES.split(' ').map(|name| format!("{BROKER}::{name}"));
-    let parts = LIBRARIES.split(' ').map(|name| format!("millrace_{name}"));
+    let libraries = LIBRARIES.split(' ').map(|name| format!("millrace_{name}"));
     let crates = [ROOT_LOGGER, BROKER].into_iter().chain(OTHER_CRATES);
-    crates.map(str::to_owned).chain(parts).chain(modules)
+    crates.map(str::to_owned).chain(libraries).chain(modules)
 }
 
-/// Sets logger levels atomically. `None` restores the configured level. With `is_trial`, only
+/// Sets logger levels atomically. `None` restores the configured level. With `validate_only`, only
 /// validates the changes.
 ///
 /// # Errors
 /// The error of the first invalid change.
-pub fn change_loggers(changes: &[(&str, Option<&str>)], is_trial: bool) -> Result<(), LoggerError> {
+pub fn change_loggers(
+    changes: &[(&str, Option<&str>)],
+    validate_only: bool,
+) -> Result<(), LoggerError> {
     let log = LOG.get().ok_or(LoggerError::NotInstalled)?;
     let validated = changes
         .iter()
         .map(|(logger, level)| validate_change(logger, *level));
     let validated: Vec<_> = validated.collect::<Result<_, _>>()?;
-    if is_trial {
+    if validate_only {
         return Ok(());
     }
     let mut levels = log.levels();
@@ -213,7 +216,7 @@ pub fn change_loggers(changes: &[(&str, Option<&str>)], is_trial: bool) -> Resul
             None => levels.overrides.remove(&logger),
         };
     }
-    log.exchange(&levels);
+    log.apply(&levels);
     Ok(())
 }
 
@@ -244,7 +247,7 @@ fn validate_change(
             name => Ok((name.to_owned(), None)),
         };
     };
-    match LogLevel::of_logger(level) {
+    match LogLevel::parse_kafka_level(level) {
         Some(level) => Ok((name.to_owned(), Some(level))),
         None => Err(LoggerError::Level {
             logger: logger.to_owned(),

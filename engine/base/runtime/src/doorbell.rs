@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::task::{Context, Wake, Waker};
 
-use crate::home::{application_doorbell, signal};
+use crate::shard_runtime::{application_doorbell, signal};
 use crate::sync::{AtomicBool, File, Mutex, MutexGuard};
 
 /// A wake-up signal from any thread to one shard.
@@ -32,7 +32,7 @@ impl Doorbell {
         Ok(Self {
             rung: AtomicBool::new(false),
             is_napping: AtomicBool::new(false),
-            event: event(libc::EFD_NONBLOCK)?,
+            event: new_eventfd(libc::EFD_NONBLOCK)?,
             posted: Mutex::default(),
         })
     }
@@ -113,7 +113,7 @@ impl Drop for Doorbell {
 }
 
 /// Creates an eventfd.
-pub(crate) fn event(flags: libc::c_int) -> io::Result<File> {
+pub(crate) fn new_eventfd(flags: libc::c_int) -> io::Result<File> {
     // SAFETY: a system call with plain numbers.
     let descriptor = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | flags) };
     if descriptor < 0 {
@@ -180,7 +180,7 @@ impl Wake for RingingWaker {
 /// Returns a number that is unique among running threads.
 pub(crate) fn current_thread_id() -> usize {
     thread_local! {
-        static PLACE: Cell<u8> = const { Cell::new(0) };
+        static THREAD_MARKER: Cell<u8> = const { Cell::new(0) };
     }
-    PLACE.with(|marker| std::ptr::from_ref(marker).addr())
+    THREAD_MARKER.with(|marker| std::ptr::from_ref(marker).addr())
 }

@@ -8,8 +8,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::rc::Rc;
 
-use crate::home::existing;
-use crate::operation::{Request, Waiting};
+use crate::operation::{OperationHandle, Request};
+use crate::shard_runtime::existing;
 
 /// Permissions of a new file, before the umask.
 pub(crate) const MODE: libc::mode_t = 0o666;
@@ -108,8 +108,8 @@ async fn open_with(path: &Path, flags: c_int) -> io::Result<Handle> {
         path: path.as_ptr(),
         flags: flags | libc::O_CLOEXEC,
     };
-    let opening = Waiting::begin(request, Some(Box::new(path)));
-    let descriptor = opening.outcome().await.0?;
+    let operation = OperationHandle::begin(request, Some(Box::new(path)));
+    let descriptor = operation.outcome().await.0?;
     let descriptor = RawFd::try_from(descriptor).map_err(io::Error::other)?;
     // SAFETY: the descriptor was just opened for this call and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(descriptor) }.into())
@@ -132,12 +132,12 @@ pub fn write<M: AsRef<[u8]> + 'static>(
         len,
         at,
     };
-    let waiting = Waiting::begin(request, Some(memory));
-    waiting.runtime().count(|stats| {
+    let operation = OperationHandle::begin(request, Some(memory));
+    operation.runtime().count(|stats| {
         stats.writes += 1;
         stats.write_bytes += u64::from(len);
     });
-    async move { waiting.outcome().await.0 }
+    async move { operation.outcome().await.0 }
 }
 
 /// Reads from a file at offset `at` into `memory`. Returns the number of bytes read, which may be
@@ -156,13 +156,13 @@ pub fn read<M: AsMut<[u8]> + 'static>(
         len,
         at,
     };
-    let waiting = Waiting::begin(request, Some(memory));
-    waiting.runtime().count(|stats| {
+    let operation = OperationHandle::begin(request, Some(memory));
+    operation.runtime().count(|stats| {
         stats.reads += 1;
         stats.read_bytes += u64::from(len);
     });
     async move {
-        let (read, memory) = waiting.outcome().await;
+        let (read, memory) = operation.outcome().await;
         let memory = memory.and_then(|memory| memory.downcast::<(M, Handle)>().ok());
         let (memory, _) = *memory.expect("the runtime returns the buffer that it was given");
         (read, memory)
@@ -204,8 +204,8 @@ pub fn allocate(file: &Handle, len: u64) -> impl Future<Output = io::Result<()>>
 
 fn begin(file: &Handle, request: Request) -> impl Future<Output = io::Result<()>> + use<> {
     let keep_alive = Box::new(file.clone());
-    let waiting = Waiting::begin(request, Some(keep_alive));
-    async move { waiting.outcome().await.0.map(drop) }
+    let operation = OperationHandle::begin(request, Some(keep_alive));
+    async move { operation.outcome().await.0.map(drop) }
 }
 
 /// Returns the length as a `u32`. The kernel shortens oversized transfers anyway.

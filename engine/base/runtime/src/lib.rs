@@ -34,11 +34,11 @@ mod doorbell;
 mod executor_id;
 mod fault_point;
 mod file;
-mod home;
 mod operation;
 mod pool;
 pub mod portable;
 mod random;
+mod shard_runtime;
 #[cfg(feature = "simulated")]
 pub mod simulated;
 mod spin;
@@ -59,7 +59,7 @@ pub use file::{Access, Handle, allocate, open, open_directory, read, sync, sync_
 pub use operation::{Ready, readable, writable};
 pub use pool::{BLOCKING_THREADS, FILE_THREADS, blocking, quiesce, reserve_threads};
 pub use random::{random, random_bits};
-pub use start::{Kind, Running, Start, UnavailableReason, kind, probe, run, start};
+pub use start::{Kind, RunningShard, StartOptions, UnavailableReason, kind, probe, run, start};
 pub use stats::{Stats, take_stats};
 pub use task::{Class, Task, spawn};
 pub use timer::{Sleep, sleep};

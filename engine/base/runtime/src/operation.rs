@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use slab::Slab;
 
-use crate::home::{ShardRuntime, current};
+use crate::shard_runtime::{ShardRuntime, current};
 
 /// An I/O request. Its descriptors and pointers stay valid until the operation completes.
 #[derive(Clone, Copy, Debug)]
@@ -75,22 +75,22 @@ impl Operation {
 
 impl Operations {
     /// Records the result of an operation and returns the waker to notify.
-    pub(crate) fn complete(&mut self, key: usize, result: i32) -> Done {
+    pub(crate) fn complete(&mut self, key: usize, result: i32) -> CompletedOperation {
         let Some(operation) = self.0.get_mut(key) else {
-            return Done::default();
+            return CompletedOperation::default();
         };
         operation.result = Some(result);
         if operation.is_abandoned {
             let removed = self.0.remove(key);
-            return Done {
+            return CompletedOperation {
                 waker: None,
                 _orphan: removed.orphan(),
                 _memory: removed.memory,
             };
         }
-        Done {
+        CompletedOperation {
             waker: operation.waker.take(),
-            ..Done::default()
+            ..CompletedOperation::default()
         }
     }
 
@@ -104,14 +104,14 @@ impl Operations {
 /// The waker of a completed operation, or the resources of an abandoned one. Drop it only when no
 /// runtime state is borrowed, because that may close a file.
 #[derive(Default)]
-pub(crate) struct Done {
+pub(crate) struct CompletedOperation {
     pub(crate) waker: Option<Waker>,
     _memory: Option<Box<dyn Any>>,
     _orphan: Option<OwnedFd>,
 }
 
 /// A handle that waits for an operation.
-pub(crate) struct Waiting {
+pub(crate) struct OperationHandle {
     runtime: Rc<ShardRuntime>,
     key: usize,
     /// The polled descriptor, if this is a readiness wait. Such a wait is cancelled on drop.
@@ -120,7 +120,7 @@ pub(crate) struct Waiting {
 
 type Outcome = (io::Result<usize>, Option<Box<dyn Any>>);
 
-impl Waiting {
+impl OperationHandle {
     /// Starts an operation that owns `memory`, whose address stays fixed.
     pub(crate) fn begin(request: Request, memory: Option<Box<dyn Any>>) -> Self {
         let runtime = current();
@@ -165,8 +165,9 @@ impl Waiting {
             return Poll::Pending;
         };
         operation.returns_descriptor = false;
-        let moved = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result));
-        Poll::Ready((moved, operation.memory.take()))
+        let transferred =
+            usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result));
+        Poll::Ready((transferred, operation.memory.take()))
     }
 
     pub(crate) async fn outcome(self) -> Outcome {
@@ -174,7 +175,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for OperationHandle {
     fn drop(&mut self) {
         let mut operations = self.runtime.operations();
         let Some(operation) = operations.0.get_mut(self.key) else {
@@ -200,7 +201,7 @@ impl Drop for Waiting {
 pub struct Ready {
     descriptor: RawFd,
     events: c_short,
-    waiting: Option<Waiting>,
+    operation: Option<OperationHandle>,
 }
 
 /// Resolves when the descriptor is readable, the peer has closed or an error is pending.
@@ -209,7 +210,7 @@ pub fn readable(descriptor: RawFd) -> Ready {
     Ready {
         descriptor,
         events: libc::POLLIN,
-        waiting: None,
+        operation: None,
     }
 }
 
@@ -219,7 +220,7 @@ pub fn writable(descriptor: RawFd) -> Ready {
     Ready {
         descriptor,
         events: libc::POLLOUT,
-        waiting: None,
+        operation: None,
     }
 }
 
@@ -228,13 +229,13 @@ impl Future for Ready {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let (descriptor, events) = (self.descriptor, self.events);
-        let waiting = self
-            .waiting
-            .get_or_insert_with(|| Waiting::begin(Request::Poll { descriptor, events }, None));
+        let operation = self.operation.get_or_insert_with(|| {
+            OperationHandle::begin(Request::Poll { descriptor, events }, None)
+        });
         // Errors surface when the descriptor is used.
-        let ready = waiting.poll(cx).map(drop);
+        let ready = operation.poll(cx).map(drop);
         if ready.is_ready() {
-            self.waiting = None;
+            self.operation = None;
         }
         ready
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 
 use crate::doorbell::across;
-use crate::home::current;
+use crate::shard_runtime::current;
 use crate::sync::{Condvar, Mutex, MutexGuard, thread};
 use crate::timer::sleep;
 
@@ -21,7 +21,7 @@ pub const BLOCKING_THREADS: usize = 4;
 pub const FILE_THREADS: usize = 64;
 
 /// An idle thread exits after this time.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The poll interval of [`quiesce`].
 const QUIESCE_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -150,7 +150,7 @@ impl Shared {
                 break;
             }
             state.idle += 1;
-            let waited = self.job_available.wait_timeout(state, IDLE);
+            let waited = self.job_available.wait_timeout(state, IDLE_TIMEOUT);
             let (woken, time) = waited.unwrap_or_else(PoisonError::into_inner);
             state = woken;
             state.idle -= 1;

@@ -12,29 +12,29 @@ const BACK_OFF: Duration = Duration::from_millis(10);
 
 /// Tracks whether a shard may spin.
 #[derive(Debug, Default)]
-pub(crate) struct Spinning {
+pub(crate) struct SpinState {
     not_before: Option<Instant>,
 }
 
-impl Spinning {
-    pub(crate) fn may_begin(&self, now: Instant) -> bool {
+impl SpinState {
+    pub(crate) fn may_spin(&self, now: Instant) -> bool {
         self.not_before.is_none_or(|not_before| now >= not_before)
     }
 
     /// Spins until `until` or until `has_events` returns true, yielding the core in each iteration.
     pub(crate) fn spin(&mut self, now: Instant, until: Instant, has_events: impl Fn() -> bool) {
-        let mut offered = now;
+        let mut yielded_at = now;
         while !has_events() {
             std::thread::yield_now();
             let resumed_at = Instant::now();
-            if resumed_at - offered > CONTENDED_YIELD {
+            if resumed_at - yielded_at > CONTENDED_YIELD {
                 self.not_before = Some(resumed_at + BACK_OFF);
                 return;
             }
             if resumed_at >= until {
                 return;
             }
-            offered = resumed_at;
+            yielded_at = resumed_at;
         }
     }
 }

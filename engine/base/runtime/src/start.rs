@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use glommio::ExecutorJoinHandle;
 use io_uring::{IoUring, Probe, opcode};
 
-use crate::home::{Backend, current};
+use crate::shard_runtime::{Backend, current};
 use crate::{portable, uring};
 
 /// The available runtimes.
@@ -100,7 +100,7 @@ pub fn probe() -> Result<(), UnavailableReason> {
 
 /// Options for starting a shard.
 #[derive(Clone, Debug)]
-pub struct Start {
+pub struct StartOptions {
     /// The thread name.
     pub name: String,
     /// The core to pin the thread to, or `None` to leave it unpinned.
@@ -111,7 +111,7 @@ pub struct Start {
 
 /// A handle to a running shard.
 #[derive(Debug)]
-pub struct Running<T: Send + 'static>(Thread<T>);
+pub struct RunningShard<T: Send + 'static>(Thread<T>);
 
 #[derive(Debug)]
 enum Thread<T: Send + 'static> {
@@ -124,14 +124,14 @@ enum Thread<T: Send + 'static> {
 /// # Errors
 /// The thread or the ring cannot be created.
 pub fn start<F>(
-    options: &Start,
+    options: &StartOptions,
     shard: impl FnOnce() -> F + Send + 'static,
-) -> io::Result<Running<F::Output>>
+) -> io::Result<RunningShard<F::Output>>
 where
     F: Future + 'static,
     F::Output: Send + 'static,
 {
-    Ok(Running(match options.kind {
+    Ok(RunningShard(match options.kind {
         Kind::Uring => Thread::Uring(uring::start(&options.name, options.core, shard)?),
         Kind::Portable => Thread::Portable(portable::start(&options.name, options.core, shard)?),
         #[cfg(feature = "simulated")]
@@ -139,7 +139,7 @@ where
     }))
 }
 
-impl<T: Send + 'static> Running<T> {
+impl<T: Send + 'static> RunningShard<T> {
     /// Waits until the shard has ended.
     ///
     /// # Errors

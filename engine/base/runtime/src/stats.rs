@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::home::{Backend, current};
+use crate::shard_runtime::{Backend, current};
 
 /// A runtime's activity since the statistics were last taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,9 +20,9 @@ pub struct Stats {
     /// Files and directories closed.
     pub closed: u64,
     /// Time spent running tasks.
-    pub ran: Duration,
+    pub run_time: Duration,
     /// Time spent sleeping or spinning with no task to run.
-    pub waited: Duration,
+    pub wait_time: Duration,
 }
 
 /// Returns and resets this shard's statistics.
@@ -33,7 +33,7 @@ pub fn take_stats() -> Stats {
     if let Backend::Uring(_) = &runtime.backend {
         // glommio counts a nap as task run time.
         let ran = glommio::executor().executor_stats().executor_runtime();
-        stats.ran = ran.saturating_sub(stats.waited);
+        stats.run_time = ran.saturating_sub(stats.wait_time);
     }
     stats
 }

@@ -1,4 +1,4 @@
-//! The synchronization primitives of `bell` and `pool`. The models in `engine/broker/tests/models` compile
+//! The synchronization primitives of `doorbell` and `pool`. The models in `engine/broker/tests/models` compile
 //! those two files against loom's versions of these names, so they must not import them from `std`
 //! directly.
 

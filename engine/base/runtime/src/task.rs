@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use crate::home::{Backend, current};
+use crate::shard_runtime::{Backend, current};
 use crate::{portable, uring};
 
 /// The scheduling priority of a task when a shard is saturated.

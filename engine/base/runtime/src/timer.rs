@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use crate::clock::now;
-use crate::home::{ShardRuntime, current};
+use crate::shard_runtime::{ShardRuntime, current};
 
 /// The timers of a shard, soonest first.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use crate::clock::now;
-use crate::home::{ShardRuntime, current};
+use crate::shard_runtime::{ShardRuntime, current};
 
 /// Keeps the runtime from sleeping for at least `time`, unless another thread needs its core.
 pub fn stay_awake(time: Duration) {

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::poll_once;
 use millrace_runtime::{Class, Kind, blocking, quiesce, run, spawn, yield_to_all};
-use millrace_testkit::allocator::{Counting, live_allocations};
+use millrace_testkit::allocator::{CountingAllocator, live_allocations};
 
 const KINDS: [Kind; 2] = [Kind::Uring, Kind::Portable];
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// As many rounds of a race as fit into a second.
 fn rounds() -> impl Iterator<Item = u32> {

@@ -1,7 +1,7 @@
 //! Tests the contract of every runtime on real threads, sockets and files. With the `simulated`
 //! feature, the tests that need none of these also run in virtual time.
 
-#![allow(clippy::print_stdout, reason = "it says on which runtime")]
+#![allow(clippy::print_stdout, reason = "the test prints its runtime")]
 
 use std::cell::{Cell, RefCell};
 use std::net::UdpSocket;
@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use futures_lite::future::{or, poll_once};
 use millrace_runtime::{
-    Access, Class, Handle, Kind, Start, across, blocking, executor_id, is_over, now, quiesce,
-    random, readable, sleep, spawn, stay_awake, take_stats, wake_batch, wall, writable,
+    Access, Class, Handle, Kind, StartOptions, across, blocking, executor_id, is_over, now,
+    quiesce, random, readable, sleep, spawn, stay_awake, take_stats, wake_batch, wall, writable,
     yield_to_all,
 };
 
@@ -27,7 +27,7 @@ const KINDS: [Kind; 2] = [Kind::Uring, Kind::Portable];
 fn run<F: Future<Output = ()> + 'static>(body: impl Fn() -> F + Clone + Send + 'static) {
     for kind in KINDS {
         let name = format!("on {kind}");
-        let options = Start {
+        let options = StartOptions {
             name,
             core: None,
             kind,
@@ -119,7 +119,7 @@ fn a_reused_descriptor_refers_to_the_new_socket() {
         // SAFETY: both are open, and `leaving` continues to own its number.
         assert_eq!(unsafe { libc::dup2(new.as_raw_fd(), number) }, number);
         let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
-        sender.send_to(b"for who has left", to_leaving).unwrap();
+        sender.send_to(b"for a closed socket", to_leaving).unwrap();
         let timeout = async {
             sleep(20 * MILLI).await;
             false
@@ -239,7 +239,7 @@ fn shards_that_are_woken_together_all_run() {
         let (response, responses) = flume::unbounded();
         let others = [Kind::Uring, Kind::Uring, Kind::Uring, Kind::Portable].map(|kind| {
             let ((sender, receiver), response) = (flume::unbounded::<u32>(), response.clone());
-            let options = Start {
+            let options = StartOptions {
                 name: "woken".to_owned(),
                 core: None,
                 kind,
@@ -360,9 +360,9 @@ fn a_task_that_wakes_itself_runs_again() {
 }
 
 /// Records that it was dropped, and on which thread.
-struct Dropped(Arc<AtomicBool>, std::thread::ThreadId);
+struct DropFlag(Arc<AtomicBool>, std::thread::ThreadId);
 
-impl Drop for Dropped {
+impl Drop for DropFlag {
     fn drop(&mut self) {
         assert_eq!(std::thread::current().id(), self.1);
         self.0.store(true, Ordering::SeqCst);
@@ -373,7 +373,7 @@ impl Drop for Dropped {
 fn a_dropped_task_is_cancelled_and_a_detached_task_continues() {
     run_on_all_runtimes(|| async {
         let is_dropped = Arc::<AtomicBool>::default();
-        let dropped = Dropped(Arc::clone(&is_dropped), std::thread::current().id());
+        let dropped = DropFlag(Arc::clone(&is_dropped), std::thread::current().id());
         let ended = spawn(Class::Foreground, async move {
             sleep(MILLI).await;
             drop(dropped);
@@ -381,22 +381,22 @@ fn a_dropped_task_is_cancelled_and_a_detached_task_continues() {
         });
         yield_to_all().await;
         drop::<millrace_runtime::Task<()>>(ended);
-        let has_more = Rc::<Cell<bool>>::default();
-        let continued = Rc::clone(&has_more);
+        let has_continued = Rc::<Cell<bool>>::default();
+        let continued = Rc::clone(&has_continued);
         let detached = async move {
             sleep(MILLI).await;
             continued.set(true);
         };
         spawn(Class::Foreground, detached).detach();
         sleep(20 * MILLI).await;
-        assert!(is_dropped.load(Ordering::SeqCst) && has_more.get());
+        assert!(is_dropped.load(Ordering::SeqCst) && has_continued.get());
     });
 }
 
 #[test]
 fn a_shard_without_io_uring_drops_its_tasks_when_it_ends() {
     let is_dropped = Arc::<AtomicBool>::default();
-    let dropped = Dropped(Arc::clone(&is_dropped), std::thread::current().id());
+    let dropped = DropFlag(Arc::clone(&is_dropped), std::thread::current().id());
     let shard = async move {
         let pending_task = async move {
             let _dropped = dropped;
@@ -485,8 +485,8 @@ fn files_are_opened_as_requested_and_closed() {
         );
         millrace_runtime::allocate(&file, 1 << 20).await.unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().len(), 0);
-        let names = millrace_runtime::open_directory(directory.path());
-        millrace_runtime::sync_all(&names.await.unwrap())
+        let directory_handle = millrace_runtime::open_directory(directory.path());
+        millrace_runtime::sync_all(&directory_handle.await.unwrap())
             .await
             .unwrap();
         // The result of the open is abandoned.
@@ -509,7 +509,7 @@ fn files_dropped_at_shutdown_are_closed() {
     std::fs::write(&path, "x").unwrap();
     for kind in KINDS {
         let opened = path.clone();
-        let options = Start {
+        let options = StartOptions {
             name: "ends".to_owned(),
             core: None,
             kind,
@@ -554,7 +554,7 @@ fn shutdown_waits_for_buffers_held_by_the_kernel() {
             let (file, _) = file();
             drop(millrace_runtime::write(&file, memory, 0));
         };
-        let options = Start {
+        let options = StartOptions {
             name: "ends".to_owned(),
             core: None,
             kind,
@@ -623,7 +623,7 @@ fn an_idle_shard_sleeps() {
         sleep(50 * MILLI).await;
         let _ = take_stats();
         sleep(200 * MILLI).await;
-        let ran = take_stats().ran;
+        let ran = take_stats().run_time;
         assert!(ran < 20 * MILLI, "the run time was {ran:?}");
     });
 }
@@ -635,7 +635,7 @@ fn a_request_is_served_while_other_futures_are_pending() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let to = socket.local_addr().unwrap();
         let (end, ended) = flume::bounded::<()>(1);
-        let options = Start {
+        let options = StartOptions {
             name: "answers".to_owned(),
             core: None,
             kind,
@@ -703,7 +703,7 @@ fn a_file_is_closed_when_a_shard_drops_the_last_reference() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_owned();
     for kind in KINDS.into_iter().cycle().take(40) {
-        let options = Start {
+        let options = StartOptions {
             name: format!("on {kind}"),
             core: None,
             kind,

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_runtime::simulated::network::{
-    Call, CloseReason, ConnectError, Connection, NetworkConditions, ReadEnd, Transport, WriteEnd,
-    address, connect, is_refused, listen,
+    Call, CloseReason, ConnectError, Connection, NetworkConditions, StreamReadError,
+    StreamWriteError, Transport, address, connect, is_refused, listen,
 };
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::{now, sleep};
@@ -84,7 +84,7 @@ fn bytes_arrive_complete_and_in_order_under_any_network_conditions() {
         let world = world_with_server(seed, transport);
         world.set_conditions(NetworkConditions {
             max_delay: Duration::from_millis(20),
-            lost: 100,
+            loss_per_mille: 100,
         });
         let sent: Vec<u8> = (0..3_000_000_u32).map(|at| (at / 7) as u8).collect();
         let expected = sent.clone();
@@ -136,7 +136,9 @@ fn silence_times_out_with_quic_but_not_with_tcp() {
         world.run_for(TIMEOUT);
         let observed = observed.take().unwrap();
         match transport {
-            Transport::Quic => assert_eq!(observed, Err(ReadEnd::Lost(CloseReason::TimedOut))),
+            Transport::Quic => {
+                assert_eq!(observed, Err(StreamReadError::Lost(CloseReason::TimedOut)))
+            }
             Transport::Tcp => assert_eq!(observed.unwrap().unwrap(), "after"),
         }
     }
@@ -208,7 +210,10 @@ fn each_transport_detects_process_exit() {
             let (connection, send, _recv) = stream(transport).await;
             send.write(b"x").await.unwrap();
             let lost = connection.closed().await;
-            assert_eq!(send.write(b"x").await, Err(WriteEnd::Lost(lost.clone())));
+            assert_eq!(
+                send.write(b"x").await,
+                Err(StreamWriteError::Lost(lost.clone()))
+            );
             (
                 now(),
                 lost,
@@ -216,7 +221,7 @@ fn each_transport_detects_process_exit() {
             )
         });
         world.run_for(Duration::from_millis(100));
-        world.end(SERVER);
+        world.kill(SERVER);
         assert!(world.run_until(RUN_TIME, || outcome.has_result()));
         let (_, lost, refused) = outcome.take().unwrap();
         assert_eq!((lost, refused), (reason, Some(true)));
@@ -250,8 +255,8 @@ fn close_and_reset_codes_reach_the_peer() {
         let (send, recv) = connection.open().unwrap();
         send.write(b"x").await.unwrap();
         assert_eq!(send.stopped().await, Ok(Some(7)));
-        assert_eq!(send.write(b"x").await, Err(WriteEnd::Stopped(7)));
-        assert_eq!(recv.read(10).await, Err(ReadEnd::Reset(8)));
+        assert_eq!(send.write(b"x").await, Err(StreamWriteError::Stopped(7)));
+        assert_eq!(recv.read(10).await, Err(StreamReadError::Reset(8)));
         let (send, _recv) = connection.open().unwrap();
         send.write(b"all").await.unwrap();
         send.finish();

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use millrace_runtime::{Class, Kind, Start, across, spawn};
+use millrace_runtime::{Class, Kind, StartOptions, across, spawn};
 
 /// Requests per runtime. With a 1 ms preemption timer, one in a thousand is lost.
 const REQUESTS: u64 = 3000;
@@ -13,25 +13,25 @@ const REQUESTS: u64 = 3000;
 const MAX_RESPONSE_US: u64 = 150;
 
 /// The length of each pause. It exceeds the time slice of the shard's tasks.
-static HOLD: libc::timespec = libc::timespec {
+static PAUSE_LENGTH: libc::timespec = libc::timespec {
     tv_sec: 0,
     tv_nsec: 1_500_000,
 };
 
-extern "C" fn hold(_: libc::c_int) {
+extern "C" fn pause_thread(_: libc::c_int) {
     // SAFETY: `nanosleep` may be called in a signal handler, and only reads what it is given.
-    unsafe { libc::nanosleep(&raw const HOLD, std::ptr::null_mut()) };
+    unsafe { libc::nanosleep(&raw const PAUSE_LENGTH, std::ptr::null_mut()) };
 }
 
 fn handle_signal() {
-    let handler: extern "C" fn(libc::c_int) = hold;
+    let handler: extern "C" fn(libc::c_int) = pause_thread;
     // SAFETY: the handler touches nothing of the process.
     let before = unsafe { libc::signal(libc::SIGUSR2, handler as libc::sighandler_t) };
     assert_ne!(before, libc::SIG_ERR);
 }
 
 /// Pauses a thread at some point between its wake-up and its response.
-fn disturb(thread: libc::pid_t, query: u64) {
+fn preempt(thread: libc::pid_t, query: u64) {
     // Vary the delay to cover every point.
     let after = Duration::from_micros(query * 37 % MAX_RESPONSE_US);
     let until = Instant::now() + after;
@@ -47,7 +47,7 @@ fn a_descheduled_thread_still_responds() {
     handle_signal();
     for kind in [Kind::Uring, Kind::Portable] {
         let (sender, receiver) = flume::unbounded::<flume::Sender<libc::pid_t>>();
-        let options = Start {
+        let options = StartOptions {
             name: "shard".to_owned(),
             core: None,
             kind,
@@ -65,7 +65,7 @@ fn a_descheduled_thread_still_responds() {
             let (response, response_receiver) = flume::bounded(1);
             sender.send(response).unwrap();
             if let Some((thread, query)) = disturbed {
-                disturb(thread, query);
+                preempt(thread, query);
             }
             // Nothing else wakes the shard.
             response_receiver.recv_timeout(Duration::from_secs(10))

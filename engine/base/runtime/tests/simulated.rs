@@ -211,7 +211,7 @@ fn a_killed_process_drops_its_tasks_and_stops() {
         });
         let other = world.start(SECOND_PROCESS, SHARD, sleep_for(SECOND));
         assert!(world.run_until(SECOND, || first_run.has_result()));
-        world.end(FIRST);
+        world.kill(FIRST);
         let first_run = first_run.take();
         assert!(first_run.is_some() && dropped.get() == first_run);
         let restarted = world.start(FIRST, SHARD, async { executor_id() });

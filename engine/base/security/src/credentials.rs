@@ -30,13 +30,13 @@ pub const SALT_LEN: usize = 24;
 pub const RESET_FILE: &str = "reset.user";
 
 /// The hash functions of a SCRAM mechanism.
-pub(crate) struct Functions {
+pub(crate) struct HashFunctions {
     hmac: hmac::Algorithm,
     digest: &'static digest::Algorithm,
     pbkdf2: pbkdf2::Algorithm,
 }
 
-impl Functions {
+impl HashFunctions {
     pub(crate) fn for_mechanism(mechanism: ScramMechanism) -> Self {
         match mechanism {
             ScramMechanism::Sha256 => Self {
@@ -82,7 +82,7 @@ pub fn salted_password(
     salt: &[u8],
     iterations: NonZeroU32,
 ) -> Secret {
-    Functions::for_mechanism(mechanism).salted(password, salt, iterations)
+    HashFunctions::for_mechanism(mechanism).salted(password, salt, iterations)
 }
 
 /// Derives a credential from a password. This runs PBKDF2, so it must not be called on a shard's
@@ -94,7 +94,7 @@ pub fn from_password(
     salt: &[u8],
     iterations: NonZeroU32,
 ) -> ScramCredential {
-    let salted = Functions::for_mechanism(mechanism).salted(password, salt, iterations);
+    let salted = HashFunctions::for_mechanism(mechanism).salted(password, salt, iterations);
     from_salted_password(mechanism, &salted, salt, iterations.get())
 }
 
@@ -107,7 +107,7 @@ pub fn from_salted_password(
     salt: &[u8],
     iterations: u32,
 ) -> ScramCredential {
-    let functions = Functions::for_mechanism(mechanism);
+    let functions = HashFunctions::for_mechanism(mechanism);
     let client_key = Secret::new(functions.hmac(salted.expose(), b"Client Key"));
     ScramCredential {
         iterations,
@@ -293,7 +293,7 @@ mod tests {
         {
             let salt = [at as u8 + 1; SALT_LEN];
             let salted =
-                Functions::for_mechanism(change.mechanism).salted(&password, &salt, rounds);
+                HashFunctions::for_mechanism(change.mechanism).salted(&password, &salt, rounds);
             let credential = from_salted_password(change.mechanism, &salted, &salt, 4_096);
             assert_eq!(change.credential, Some(credential));
         }

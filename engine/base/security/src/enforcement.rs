@@ -74,7 +74,7 @@ pub struct Enforcement {
 
 /// What happens to a new user, so that the cluster still has an administrator afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NewUser {
+pub enum NewUserPolicy {
     /// The user gets no permissions.
     Ordinary,
     /// The user gets ACLs that allow everything.
@@ -85,7 +85,7 @@ pub enum NewUser {
 
 /// The reason why the last user must not be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LastUser {
+pub enum LastUserReason {
     /// A restriction would end with the user.
     KeepsClusterClosed,
     /// No client could log in afterwards.
@@ -156,27 +156,27 @@ impl AccessSetup {
 
     /// Returns how the next user that is created is treated.
     #[must_use]
-    pub fn new_user(self) -> NewUser {
+    pub fn new_user(self) -> NewUserPolicy {
         let is_special = !self.has_users
             && !self.listeners.are_named()
             && matches!(self.mode, Mode::Auto | Mode::Required);
         match (is_special, self.has_super_users) {
-            (true, false) => NewUser::GetsAllPermissions,
-            (true, true) if !self.has_other_logins() => NewUser::MustBeSuperUser,
-            (true, true) | (false, _) => NewUser::Ordinary,
+            (true, false) => NewUserPolicy::GetsAllPermissions,
+            (true, true) if !self.has_other_logins() => NewUserPolicy::MustBeSuperUser,
+            (true, true) | (false, _) => NewUserPolicy::Ordinary,
         }
     }
 
     /// Returns why the cluster must keep a user, or `None` if all users may be deleted.
     #[must_use]
-    pub fn last_user(self) -> Option<LastUser> {
+    pub fn last_user(self) -> Option<LastUserReason> {
         let (with_users, without_users) = (self.with_users(true), self.with_users(false));
         let admits_anonymous = matches!(self.listeners, Listeners::Anonymous | Listeners::Mixed);
         let is_reachable = admits_anonymous || self.has_other_logins();
         if with_users.is_stricter_than(without_users) {
-            Some(LastUser::KeepsClusterClosed)
+            Some(LastUserReason::KeepsClusterClosed)
         } else if without_users.enforcement().requires_logins && !is_reachable {
-            Some(LastUser::IsOnlyLogin)
+            Some(LastUserReason::IsOnlyLogin)
         } else {
             None
         }

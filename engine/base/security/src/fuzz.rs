@@ -13,7 +13,7 @@ use crate::token::{KeySet, TokenRules, TokenVerifier};
 use crate::{Now, Principal, Secret};
 
 /// The separator between the messages of one login.
-const BETWEEN_MESSAGES: u8 = 0xfe;
+const MESSAGE_SEPARATOR: u8 = 0xfe;
 
 /// A public key for which the fuzzer has no private key.
 const KEYS: &[u8] = br#"{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"a","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
@@ -27,7 +27,7 @@ pub fn login(data: &[u8]) {
         return;
     };
     let now = Now {
-        steady_ms: 0,
+        monotonic_ms: 0,
         unix_ms: 0,
     };
     let settings = SaslSettings::new(0);
@@ -45,7 +45,7 @@ pub fn login(data: &[u8]) {
     let mechanism = Mechanism::ALL[usize::from(*choice) % Mechanism::ALL.len()];
     let mut session = Session::new();
     session.handshake(1, mechanism.name(), &Mechanism::ALL);
-    for message in messages.split(|byte| *byte == BETWEEN_MESSAGES) {
+    for message in messages.split(|byte| *byte == MESSAGE_SEPARATOR) {
         let progress = session.authenticate(now, message, [0; NONCE_LEN], &verifiers);
         // PBKDF2 is too slow for fuzzing and is tested elsewhere.
         if let Progress::Check(_) = progress {

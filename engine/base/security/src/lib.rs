@@ -46,7 +46,7 @@ pub use principal::{Principal, PrincipalError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     /// Monotonic milliseconds since an arbitrary start.
-    pub steady_ms: u64,
+    pub monotonic_ms: u64,
     /// Milliseconds since the Unix epoch.
     pub unix_ms: i64,
 }

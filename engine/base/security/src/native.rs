@@ -8,7 +8,7 @@ use millrace_replication::cluster::{
 use millrace_wire::{AccessRule, DecidedBy, Explained, RuleFilter, StoredPassword};
 
 use crate::credentials::ITERATIONS;
-use crate::rules::{AclFix, Explanation, Reason, created_acl, filter};
+use crate::rules::{AclFix, Explanation, Reason, filter, parse_acl_creation};
 
 /// Converts credentials to their wire form, skipping deletions.
 #[must_use]
@@ -85,7 +85,7 @@ pub fn rule_to_wire(acl: &Acl) -> AccessRule {
 /// # Errors
 /// `INVALID_REQUEST` if the rule is invalid.
 pub fn rule_from_wire(rule: &AccessRule) -> Result<Acl, Rejection> {
-    created_acl(&millrace_kafka::AclCreation {
+    parse_acl_creation(&millrace_kafka::AclCreation {
         resource_type: rule.resource,
         resource_name: rule.name.clone(),
         resource_pattern_type: rule.pattern,
@@ -121,16 +121,16 @@ pub fn permission_from_wire(
     operation: i8,
     resource: i8,
 ) -> Result<(Operation, ResourceType), Rejection> {
-    let right = Operation::from_code(operation).zip(ResourceType::from_code(resource));
-    right.ok_or_else(|| {
+    let permission = Operation::from_code(operation).zip(ResourceType::from_code(resource));
+    permission.ok_or_else(|| {
         let message = format!("there is no operation {operation}, or no resource {resource}");
         Rejection::new(ErrorCode::InvalidRequest, message)
     })
 }
 
-/// Converts an explanation to its wire form. `rules_hold` is true if ACLs are enforced.
+/// Converts an explanation to its wire form. `enforces_acls` is true if ACLs are enforced.
 #[must_use]
-pub fn explanation_to_wire(explanation: Explanation, rules_hold: bool) -> Explained {
+pub fn explanation_to_wire(explanation: Explanation, enforces_acls: bool) -> Explained {
     let (mut blocking, mut missing) = (Vec::new(), Vec::new());
     for fix in &explanation.fixes {
         match fix {
@@ -140,7 +140,7 @@ pub fn explanation_to_wire(explanation: Explanation, rules_hold: bool) -> Explai
     }
     Explained {
         is_allowed: explanation.is_allowed,
-        rules_hold,
+        rules_hold: enforces_acls,
         decided_by: match &explanation.reason {
             Reason::SuperUser => DecidedBy::SuperUsers,
             Reason::Rule(acl) => DecidedBy::Rule(rule_to_wire(acl)),

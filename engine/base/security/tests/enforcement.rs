@@ -2,7 +2,7 @@
 
 #![allow(clippy::panic, reason = "a test fails by panicking")]
 
-use millrace_security::enforcement::{AccessSetup, LastUser, Listeners, Mode, NewUser};
+use millrace_security::enforcement::{AccessSetup, LastUserReason, Listeners, Mode, NewUserPolicy};
 
 const FLAGS: [&str; 8] = [
     "authorizer",
@@ -170,15 +170,18 @@ fn removing_the_only_login_opens_the_default_port() {
 #[test]
 fn the_last_user_stays_unless_another_login_remains() {
     for (words, expected) in [
-        ("users", Some(LastUser::KeepsClusterClosed)),
-        ("users ca super", Some(LastUser::KeepsClusterClosed)),
-        ("users authorizer", Some(LastUser::KeepsClusterClosed)),
-        ("users issuer", Some(LastUser::KeepsClusterClosed)),
-        ("users anonymous", Some(LastUser::KeepsClusterClosed)),
-        ("users mixed super", Some(LastUser::KeepsClusterClosed)),
-        ("users required", Some(LastUser::IsOnlyLogin)),
-        ("users bootstrap", Some(LastUser::IsOnlyLogin)),
-        ("users authenticated", Some(LastUser::IsOnlyLogin)),
+        ("users", Some(LastUserReason::KeepsClusterClosed)),
+        ("users ca super", Some(LastUserReason::KeepsClusterClosed)),
+        ("users authorizer", Some(LastUserReason::KeepsClusterClosed)),
+        ("users issuer", Some(LastUserReason::KeepsClusterClosed)),
+        ("users anonymous", Some(LastUserReason::KeepsClusterClosed)),
+        (
+            "users mixed super",
+            Some(LastUserReason::KeepsClusterClosed),
+        ),
+        ("users required", Some(LastUserReason::IsOnlyLogin)),
+        ("users bootstrap", Some(LastUserReason::IsOnlyLogin)),
+        ("users authenticated", Some(LastUserReason::IsOnlyLogin)),
         ("users required ca super", None),
         ("users issuer super", None),
         ("users authenticated jaas", None),
@@ -193,18 +196,18 @@ fn the_last_user_stays_unless_another_login_remains() {
 #[test]
 fn the_first_user_is_special_only_without_another_administrator() {
     for (words, expected) in [
-        ("", NewUser::GetsAllPermissions),
-        ("required", NewUser::GetsAllPermissions),
-        ("issuer", NewUser::GetsAllPermissions),
-        ("super", NewUser::MustBeSuperUser),
-        ("required super ca", NewUser::Ordinary),
-        ("super issuer", NewUser::Ordinary),
-        ("super jaas", NewUser::Ordinary),
-        ("users", NewUser::Ordinary),
-        ("open", NewUser::Ordinary),
-        ("optional", NewUser::Ordinary),
-        ("mixed", NewUser::Ordinary),
-        ("mixed authorizer super", NewUser::Ordinary),
+        ("", NewUserPolicy::GetsAllPermissions),
+        ("required", NewUserPolicy::GetsAllPermissions),
+        ("issuer", NewUserPolicy::GetsAllPermissions),
+        ("super", NewUserPolicy::MustBeSuperUser),
+        ("required super ca", NewUserPolicy::Ordinary),
+        ("super issuer", NewUserPolicy::Ordinary),
+        ("super jaas", NewUserPolicy::Ordinary),
+        ("users", NewUserPolicy::Ordinary),
+        ("open", NewUserPolicy::Ordinary),
+        ("optional", NewUserPolicy::Ordinary),
+        ("mixed", NewUserPolicy::Ordinary),
+        ("mixed authorizer super", NewUserPolicy::Ordinary),
     ] {
         assert_eq!(setup(words).new_user(), expected, "{words}");
     }

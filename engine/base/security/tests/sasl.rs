@@ -93,7 +93,7 @@ impl Broker {
 
     fn now(&self) -> Now {
         Now {
-            steady_ms: self.steady_ms,
+            monotonic_ms: self.steady_ms,
             unix_ms: 1_000_000_000_000,
         }
     }
@@ -164,10 +164,10 @@ impl Broker {
             (server_first.code, session.principal()),
             (ErrorCode::None, None)
         );
-        let (last, proof_of_broker) = prove(mechanism, &bare, &server_first.auth_bytes, password);
+        let (last, server_final) = prove(mechanism, &bare, &server_first.auth_bytes, password);
         let (response, _) = self.authenticate(session, &last);
         match response.code {
-            ErrorCode::None => assert_eq!(response.auth_bytes, proof_of_broker),
+            ErrorCode::None => assert_eq!(response.auth_bytes, server_final),
             _ => return Err(response),
         }
         Ok(())
@@ -198,7 +198,7 @@ fn prove(
     server_first: &[u8],
     password: &str,
 ) -> (Vec<u8>, Vec<u8>) {
-    let (hashes, rounds_of, len) = match mechanism {
+    let (hashes, derivation, len) = match mechanism {
         Mechanism::Scram(ScramMechanism::Sha512) => (
             (hmac::HMAC_SHA512, &digest::SHA512),
             pbkdf2::PBKDF2_HMAC_SHA512,
@@ -218,7 +218,7 @@ fn prove(
     let salt = BASE64_STANDARD.decode(value("s=")).unwrap();
     let rounds = value("i=").parse().unwrap();
     let mut salted = vec![0; len];
-    pbkdf2::derive(rounds_of, rounds, &salt, password.as_bytes(), &mut salted);
+    pbkdf2::derive(derivation, rounds, &salt, password.as_bytes(), &mut salted);
     let mac = |key: &[u8], message: &[u8]| {
         let tag = hmac::sign(&hmac::Key::new(hashes.0, key), message);
         tag.as_ref().to_vec()
@@ -233,9 +233,9 @@ fn prove(
         .zip(signature)
         .map(|(byte, other)| byte ^ other)
         .collect();
-    let of_broker = mac(&mac(&salted, b"Server Key"), messages.as_bytes());
+    let server_signature = mac(&mac(&salted, b"Server Key"), messages.as_bytes());
     let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));
-    let response = format!("v={}", BASE64_STANDARD.encode(of_broker));
+    let response = format!("v={}", BASE64_STANDARD.encode(server_signature));
     (last.into_bytes(), response.into_bytes())
 }
 
@@ -300,17 +300,17 @@ fn wrong_passwords_and_unknown_users_look_alike() {
 #[test]
 fn verified_passwords_are_cached_until_changed() {
     let mut broker = Broker::new(0);
-    let try_it = |broker: &mut Broker, password: &str| {
+    let log_in = |broker: &mut Broker, password: &str| {
         let (response, was_checked) = broker.plain(&mut Session::new(), ALICE, password);
         (response.code == ErrorCode::None, was_checked)
     };
-    assert_eq!(try_it(&mut broker, PASSWORD), (true, true));
-    assert_eq!(try_it(&mut broker, PASSWORD), (true, false));
-    assert_eq!(try_it(&mut broker, "wrong"), (false, true));
-    assert_eq!(try_it(&mut broker, PASSWORD), (true, false));
+    assert_eq!(log_in(&mut broker, PASSWORD), (true, true));
+    assert_eq!(log_in(&mut broker, PASSWORD), (true, false));
+    assert_eq!(log_in(&mut broker, "wrong"), (false, true));
+    assert_eq!(log_in(&mut broker, PASSWORD), (true, false));
     broker.set_password(ALICE, "new");
-    assert_eq!(try_it(&mut broker, PASSWORD), (false, true));
-    assert_eq!(try_it(&mut broker, "new"), (true, true));
+    assert_eq!(log_in(&mut broker, PASSWORD), (false, true));
+    assert_eq!(log_in(&mut broker, "new"), (true, true));
     let deletion = |mechanism| CredentialChange {
         mechanism,
         credential: None,
@@ -319,7 +319,7 @@ fn verified_passwords_are_cached_until_changed() {
         name: ALICE.to_owned(),
         changes: ScramMechanism::ALL.map(deletion).into(),
     });
-    assert_eq!(try_it(&mut broker, "new"), (false, true));
+    assert_eq!(log_in(&mut broker, "new"), (false, true));
 }
 
 /// Otherwise a user could start logins before a password change and complete them afterwards.
@@ -356,9 +356,9 @@ fn a_malformed_message_yields_no_user_name() {
     let broker = Broker::new(0);
     let claimed = |mechanism, message: &[u8]| {
         let mut session = Session::new();
-        assert_eq!(session.claimed(message), None);
+        assert_eq!(session.claimed_user(message), None);
         broker.handshake(&mut session, mechanism);
-        session.claimed(message)
+        session.claimed_user(message)
     };
     let plain = |message: &str| claimed(Mechanism::Plain, message.as_bytes());
     assert_eq!(plain("admin\0alice\0p").as_deref(), Some("alice"));
@@ -389,7 +389,7 @@ fn impersonation_is_rejected() {
         let (response, _) = broker.authenticate(&mut session, message.as_bytes());
         assert_eq!(
             rejected(&response),
-            Some(&LoginFailure::OtherAuthorized),
+            Some(&LoginFailure::AuthzidMismatch),
             "{mechanism}"
         );
     }
@@ -635,7 +635,7 @@ fn credentials_are_redacted() {
         tokens: Some(&broker.tokens),
     };
     let now = Now {
-        steady_ms: 0,
+        monotonic_ms: 0,
         unix_ms: 0,
     };
     let progress = session.authenticate(now, b"\0alice\0hunter2", [9; NONCE_LEN], &verifiers);

@@ -315,7 +315,7 @@ fn validation_requires_rules_and_keys() {
         parse(json!({ "keys": too_many })),
         Err(KeySetError::TooMany)
     );
-    for open in [
+    for incomplete_rules in [
         TokenRules {
             issuer: String::new(),
             ..rules()
@@ -330,6 +330,6 @@ fn validation_requires_rules_and_keys() {
         },
     ] {
         let keys = KeySet::from_json(keys().to_string().as_bytes()).unwrap();
-        assert!(TokenVerifier::new(open, keys).is_err());
+        assert!(TokenVerifier::new(incomplete_rules, keys).is_err());
     }
 }

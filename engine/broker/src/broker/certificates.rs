@@ -24,7 +24,7 @@ pub(super) struct CertificateLoader {
     ports: Vec<(TlsPort, TcpIdentity)>,
     /// The expiry of the cluster's CA.
     ca_expiry: Option<i64>,
-    rejected: Vec<String>,
+    reload_errors: Vec<String>,
     /// The state of the files just before they were last read.
     stamps: Vec<Option<FileStamp>>,
 }
@@ -57,7 +57,7 @@ impl CertificateLoader {
             identity: Identity::load(config)?,
             ports: Vec::new(),
             ca_expiry: ca_expiry(config),
-            rejected: Vec::new(),
+            reload_errors: Vec::new(),
             stamps,
         };
         for port in tls_ports(config) {
@@ -80,10 +80,10 @@ impl CertificateLoader {
     }
 
     /// Reads all files again. Returns the names of the certificates that have changed; errors are
-    /// available from [`Self::rejected`].
+    /// available from [`Self::reload_errors`].
     pub(super) fn reload(&mut self) -> Vec<String> {
         self.stamps = stamps(&self.config);
-        self.rejected.clear();
+        self.reload_errors.clear();
         let mut changed = Vec::new();
         let has_own_changed = match self.identity.renew(&self.config) {
             Ok(has_changed) => {
@@ -91,12 +91,18 @@ impl CertificateLoader {
                 has_changed
             }
             Err(error) => {
-                self.rejected.push(error.to_string());
+                self.reload_errors.push(error.to_string());
                 false
             }
         };
         if has_own_changed {
-            changed.push(self.identity.server().certificate().display().to_string());
+            changed.push(
+                self.identity
+                    .server()
+                    .certificate_path()
+                    .display()
+                    .to_string(),
+            );
         }
         let mut previous = std::mem::take(&mut self.ports);
         for port in tls_ports(&self.config) {
@@ -115,7 +121,7 @@ impl CertificateLoader {
                     self.ports.push((port, identity));
                 }
                 Err(error) => {
-                    self.rejected.push(format!("{}: {error}", port.title));
+                    self.reload_errors.push(format!("{}: {error}", port.title));
                     self.ports.extend(old);
                 }
             }
@@ -128,8 +134,8 @@ impl CertificateLoader {
     }
 
     /// Returns the errors of the last reload.
-    pub(super) fn rejected(&self) -> &[String] {
-        &self.rejected
+    pub(super) fn reload_errors(&self) -> &[String] {
+        &self.reload_errors
     }
 
     /// Returns the configured files. A certificate that the broker generated is not among them.
@@ -149,20 +155,23 @@ impl CertificateLoader {
             port.map(|(_, identity)| identity.clone())
         };
         let listeners = 0..self.config.kafka_listeners().len();
-        let mut expiries = vec![("server".to_owned(), self.identity.server().end())];
-        expiries.extend(self.ca_expiry.map(|end| ("authority".to_owned(), end)));
+        let mut expiries = vec![("server".to_owned(), self.identity.server().expiry())];
+        expiries.extend(
+            self.ca_expiry
+                .map(|expiry| ("authority".to_owned(), expiry)),
+        );
         for (port, identity) in &self.ports {
-            let ([certificate, ca], end) = (port.labels.clone(), identity.ends());
+            let ([certificate, ca], expiry) = (port.labels.clone(), identity.expiry());
             if port.options.key.is_some() {
-                expiries.push((certificate, end.certificate));
+                expiries.push((certificate, expiry.certificate));
             }
-            expiries.extend(end.authority.map(|end| (ca, end)));
+            expiries.extend(expiry.ca.map(|expiry| (ca, expiry)));
         }
         LoadedCertificates {
             listeners: listeners.map(|index| of_port(Some(index))).collect(),
             http: of_port(None),
-            ends: expiries,
-            rejected: self.rejected.clone(),
+            expiries,
+            load_errors: self.reload_errors.clone(),
         }
     }
 
@@ -170,7 +179,9 @@ impl CertificateLoader {
     /// After a failure they do not, because a port in the list may have kept its old one.
     fn load_port(&self, port: &TlsPort) -> Result<TcpIdentity, TlsError> {
         let mut loaded = self.ports.iter();
-        match loaded.find(|(other, _)| other.options == port.options && self.rejected.is_empty()) {
+        match loaded
+            .find(|(other, _)| other.options == port.options && self.reload_errors.is_empty())
+        {
             Some((_, identity)) => Ok(identity.clone()),
             None => TcpIdentity::load(&port.options, self.identity.server()),
         }

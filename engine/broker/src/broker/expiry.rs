@@ -15,8 +15,8 @@ impl ExpiryLog {
     /// Logs what is due, and returns the time until the next check. Times are Unix seconds.
     pub(super) fn check(&mut self, expiries: Vec<(String, i64)>, now: i64) -> Duration {
         let mut next = DAY_SECONDS;
-        for (name, end) in expiries {
-            let (seconds, days) = (end - now, (end - now).div_euclid(DAY_SECONDS));
+        for (name, expires_at) in expiries {
+            let (seconds, days) = (expires_at - now, (expires_at - now).div_euclid(DAY_SECONDS));
             next = next.min(seconds.rem_euclid(DAY_SECONDS) + 1);
             let is_due = self.0.insert(name.clone(), days) != Some(days);
             match CertificateExpiry::new(name, seconds).filter(|_| is_due) {

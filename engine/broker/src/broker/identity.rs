@@ -31,7 +31,9 @@ impl Identity {
         };
         Ok(match peer {
             // Clients must not be shown a certificate whose key can be derived.
-            Some(peer) if config.derives_peer_keys => Self::Member(peer.presenting(&standalone()?)),
+            Some(peer) if config.derives_peer_keys => {
+                Self::Member(peer.with_client_facing(&standalone()?))
+            }
             Some(peer) => Self::Member(peer),
             None => Self::Standalone(standalone()?),
         })
@@ -45,15 +47,15 @@ impl Identity {
     pub(super) fn renew(&self, config: &Config) -> Result<bool, TlsError> {
         let new = Self::load(config)?;
         // The fingerprint alone would miss a certificate that is presented only over TCP.
-        let version = |it: &Self| (it.server().fingerprint(), it.server().end());
+        let version = |it: &Self| (it.server().fingerprint(), it.server().expiry());
         let has_changed = version(&new) != version(self);
         // The certificate in use is not rejected for having expired: there is no alternative.
         if has_changed {
             new.server().check_validity()?;
         }
         match (self, &new) {
-            (Self::Member(current), Self::Member(new)) => current.exchange(new),
-            (current, new) => current.server().exchange(new.server()),
+            (Self::Member(current), Self::Member(new)) => current.replace(new),
+            (current, new) => current.server().replace(new.server()),
         }
         Ok(has_changed)
     }

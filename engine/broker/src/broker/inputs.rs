@@ -56,7 +56,7 @@ impl SharedShardInputs {
         watchdog.map(Some).map_err(StartError::Watchdog)
     }
 
-    pub(super) fn all(
+    pub(super) fn into_shard_inputs(
         self,
         shard_listeners: Vec<ShardListeners>,
     ) -> (Vec<ShardInputs>, Vec<flume::Sender<Message>>, Ready) {

@@ -210,10 +210,10 @@ async fn start(
                 let task_shard = Rc::clone(&shard);
                 let set_suspected =
                     move |broker, is_suspected| task_shard.set_suspected(broker, is_suspected);
-                let out = ControllerPeers::new(peers, set_suspected);
+                let controller_peers = ControllerPeers::new(peers, set_suspected);
                 shard.spawn(named(
                     Work::Controller,
-                    controller.run(out, publish, measure),
+                    controller.run(controller_peers, publish, measure),
                 ));
                 let watch_task = condition::watch(Rc::clone(&shard), disk);
                 shard.spawn(named(Work::Controller, watch_task));
@@ -294,7 +294,7 @@ fn open_to_clients(
         ShardListeners::Simulated { quic, kafka } => {
             let name = shard.peers().map(|peers| peers.own_name().to_string());
             let endpoint = ShardEndpoint::simulated(quic, name.as_deref());
-            shard.reached_by(endpoint.clone());
+            shard.set_native_endpoint(endpoint.clone());
             kafka::serve(
                 shard,
                 vec![(0, TcpAcceptor::simulated(kafka, shard.spinner()))],
@@ -315,7 +315,7 @@ fn open_to_clients(
         spin: shard.config().shard_spin.0,
     })
     .map_err(|source| StartError::Endpoint { source })?;
-    shard.reached_by(endpoint.clone());
+    shard.set_native_endpoint(endpoint.clone());
     let mut acceptors = Vec::new();
     for (index, socket) in sockets.kafka {
         match TcpAcceptor::new(socket, shard.spinner()) {
@@ -388,7 +388,7 @@ fn connection_limits(shard: &Shard) -> ConnectionLimits {
 
 async fn serve(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     native::serve(&shard, endpoint.clone());
-    shard.maintain();
+    shard.start_maintenance();
     coordinator::start(&shard);
     queues::start(&shard);
     backup::start(&shard);

@@ -20,7 +20,7 @@ const MAX_NAMED_LISTENERS: usize = MAX_ENDPOINTS - 2;
 pub(super) struct StartupInfo {
     pub(super) cluster_id: ClusterId,
     /// The broker epoch of the previous run, if it shut down cleanly.
-    pub(super) clean_from: Option<BrokerEpoch>,
+    pub(super) clean_shutdown_epoch: Option<BrokerEpoch>,
     pub(super) shards: ShardCount,
     pub(super) endpoints: Vec<Endpoint>,
     /// Identifies this run of the process.
@@ -42,7 +42,7 @@ impl StartupInfo {
         })?;
         Ok(Self {
             cluster_id,
-            clean_from: data_dir.previous_broker_epoch(),
+            clean_shutdown_epoch: data_dir.previous_broker_epoch(),
             shards,
             endpoints,
             incarnation: random_incarnation().map_err(StartError::Random)?,
@@ -56,7 +56,7 @@ pub(super) fn controller_identity(config: &Config, startup: &StartupInfo) -> Con
     let cluster = config.cluster();
     let voters = cluster.iter().flat_map(|cluster| cluster.voters);
     let identity = ControllerIdentity {
-        clean_from: startup.clean_from,
+        clean_shutdown_epoch: startup.clean_shutdown_epoch,
         voters: voters.map(|voter| voter.broker).collect(),
         rack: config.broker_rack.0.clone(),
         endpoints: startup.endpoints.clone(),
@@ -72,7 +72,7 @@ pub(super) fn controller_identity(config: &Config, startup: &StartupInfo) -> Con
             startup.incarnation,
         )
     };
-    identity.with(controller_settings(config))
+    identity.with_settings(controller_settings(config))
 }
 
 /// Returns the endpoints to register. Only a cluster member registers its named listeners, because a

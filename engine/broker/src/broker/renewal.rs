@@ -97,19 +97,19 @@ impl Renewal {
 impl CertificateReloader {
     /// Reloads after a change, and also after a failure: a certificate may have become valid since.
     fn check(&mut self) -> Outcome {
-        if self.loader.is_outdated() || !self.loader.rejected().is_empty() {
+        if self.loader.is_outdated() || !self.loader.reload_errors().is_empty() {
             self.reload(Trigger::File);
         }
-        let expiries = self.loader.for_shards().ends;
+        let expiries = self.loader.for_shards().expiries;
         let next = self.expiries.check(expiries, clock::timestamp().0 / 1000);
-        match self.loader.rejected().is_empty() {
+        match self.loader.reload_errors().is_empty() {
             true => Outcome::Loaded(next),
             false => Outcome::Failed,
         }
     }
 
     fn reload(&mut self, trigger: Trigger) {
-        let known_errors = self.loader.rejected().to_vec();
+        let known_errors = self.loader.reload_errors().to_vec();
         let changed = self.loader.reload();
         let loaded = self.loader.for_shards();
         for inbox in &self.inboxes {
@@ -131,13 +131,14 @@ impl CertificateReloader {
                 protocol: Some(protocol),
                 ..Origin::default()
             };
-            self.audit_file.changed(origin, CERTIFICATE_CHANGED, name);
+            self.audit_file
+                .record_change(origin, CERTIFICATE_CHANGED, name);
         }
         let is_new = |error: &&String| trigger == Trigger::Signal || !known_errors.contains(error);
-        for error in loaded.rejected.iter().filter(is_new) {
+        for error in loaded.load_errors.iter().filter(is_new) {
             tracing::error!(%error, "{cause}: the new certificate cannot be used; the old one remains in use");
         }
-        if loaded.rejected.is_empty() {
+        if loaded.load_errors.is_empty() {
             let changed = (!changed.is_empty()).then(|| changed.join(", "));
             tracing::info!(changed, "{cause}: the certificates were reloaded");
         }

@@ -101,14 +101,14 @@ impl RunningBroker {
     /// Returns the sum of a counter over all shards, without the cost of a full scrape.
     #[must_use]
     pub fn count(&self, counter: Counter) -> u64 {
-        let of_one = |inbox| {
+        let count_on_shard = |inbox| {
             round_trip_blocking(inbox, |reply| {
                 Message::Work(Box::new(move |shard| {
                     reply.send(shard.metrics().counter(counter));
                 }))
             })
         };
-        self.inboxes.iter().filter_map(of_one).sum()
+        self.inboxes.iter().filter_map(count_on_shard).sum()
     }
 
     /// Returns the number of shards.
@@ -137,7 +137,7 @@ impl RunningBroker {
     /// Opens the audit file named in `config`. Reopens it if it is already open, because it may
     /// have been rotated.
     pub(crate) fn reopen_audit(&self, config: &Config) {
-        if let Err(error) = self.audit_file.follow(config.audit_file.0.as_deref()) {
+        if let Err(error) = self.audit_file.switch_to(config.audit_file.0.as_deref()) {
             tracing::error!(%error, "cannot start the audit file thread");
         }
     }
@@ -152,7 +152,8 @@ impl RunningBroker {
             protocol: Some("signal"),
             ..Origin::default()
         };
-        self.audit_file.changed(origin, change_kind, description);
+        self.audit_file
+            .record_change(origin, change_kind, description);
     }
 
     /// Shuts down cleanly: transfers leadership where possible, stops accepting requests, completes
@@ -164,9 +165,9 @@ impl RunningBroker {
         let first = self.inboxes.first();
         let broker_epoch =
             first.and_then(|inbox| round_trip_blocking(inbox, Message::PrepareToStop));
-        self.end()?;
+        self.drain_and_stop()?;
         match broker_epoch.flatten() {
-            Some(broker_epoch) => self.data_dir.mark_clean_of(broker_epoch)?,
+            Some(broker_epoch) => self.data_dir.mark_clean_with_epoch(broker_epoch)?,
             None => self.data_dir.mark_clean()?,
         }
         Ok(())
@@ -177,7 +178,7 @@ impl RunningBroker {
     /// sleep.
     fn stop_shards(&mut self) {
         let inboxes = std::mem::take(&mut self.inboxes);
-        while !self.threads.have_ended() {
+        while !self.threads.have_exited() {
             for inbox in &inboxes {
                 // A full inbox wakes its shard anyway, and a closed one means that the shard has
                 // exited.
@@ -187,7 +188,7 @@ impl RunningBroker {
         }
     }
 
-    fn end(&mut self) -> Result<(), ShutdownError> {
+    fn drain_and_stop(&mut self) -> Result<(), ShutdownError> {
         self.renewal.stop();
         // Drain all shards concurrently, because a stream can span two of them.
         std::thread::scope(|scope| {
@@ -207,7 +208,7 @@ impl RunningBroker {
 
 impl Drop for RunningBroker {
     fn drop(&mut self) {
-        if let Err(error) = self.end() {
+        if let Err(error) = self.drain_and_stop() {
             tracing::error!(%error, "the broker was dropped and did not shut down cleanly");
         }
     }

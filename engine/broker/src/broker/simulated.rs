@@ -1,6 +1,6 @@
 //! A broker in the simulator: the production shards, without real threads, sockets or files.
 //!
-//! The shards run in a simulated process. [`World::end`] kills the broker, which can then be
+//! The shards run in a simulated process. [`World::kill`] kills the broker, which can then be
 //! restarted on the surviving disk.
 
 use std::cell::{Cell, RefCell};
@@ -60,7 +60,7 @@ pub struct Setup {
     /// An epoch that increases with each start.
     pub epoch: LeaderEpoch,
     /// The broker epoch of the previous run, if it shut down cleanly.
-    pub clean_from: Option<BrokerEpoch>,
+    pub clean_shutdown_epoch: Option<BrokerEpoch>,
     /// An ID that differs for each start.
     pub incarnation: IncarnationId,
     /// The disk shared by all shards.
@@ -103,7 +103,7 @@ pub struct SimulatedBroker {
     ready: Ready,
     /// The results of the shard tasks.
     outcomes: Vec<Outcome<usize>>,
-    served: Cell<usize>,
+    serving_shards: Cell<usize>,
     /// The shards that have started.
     shards: Rc<RefCell<Vec<Weak<Shard>>>>,
 }
@@ -129,7 +129,7 @@ impl SimulatedBroker {
         };
         let startup = StartupInfo {
             cluster_id: setup.identity.name().cluster,
-            clean_from: setup.clean_from,
+            clean_shutdown_epoch: setup.clean_shutdown_epoch,
             shards,
             endpoints: endpoints(&config, &addresses).expect("a simulated broker has one listener"),
             incarnation: setup.incarnation,
@@ -155,7 +155,7 @@ impl SimulatedBroker {
             task_watches: (0..shards.get()).map(|_| Arc::default()).collect(),
         };
         let shard_listeners = (0..shards.get()).map(|_| ShardListeners::Simulated { quic, kafka });
-        let (all_inputs, inboxes, ready) = all_inputs.all(shard_listeners.collect());
+        let (all_inputs, inboxes, ready) = all_inputs.into_shard_inputs(shard_listeners.collect());
         let shards = Rc::<RefCell<Vec<_>>>::default();
         let disks = [vec![setup.disk], setup.further_disks].concat();
         let begin = |inputs: lifecycle::ShardInputs| {
@@ -172,7 +172,7 @@ impl SimulatedBroker {
             inboxes,
             ready,
             outcomes,
-            served: Cell::new(0),
+            serving_shards: Cell::new(0),
             shards,
         }
     }
@@ -232,14 +232,14 @@ impl SimulatedBroker {
     pub fn is_serving(&self) -> Result<bool, StartError> {
         for ready in self.ready.try_iter() {
             ready?;
-            self.served.set(self.served.get() + 1);
+            self.serving_shards.set(self.serving_shards.get() + 1);
         }
-        Ok(self.served.get() == self.outcomes.len())
+        Ok(self.serving_shards.get() == self.outcomes.len())
     }
 
     /// Returns whether all shards have exited after a stop request.
     #[must_use]
-    pub fn has_ended(&self) -> bool {
+    pub fn has_exited(&self) -> bool {
         self.outcomes.iter().all(Outcome::has_result)
     }
 

@@ -88,8 +88,8 @@ impl Sockets {
                 },
             })?;
             first.get_or_insert(group.addr);
-            for (of_shard, socket) in self.kafka.iter_mut().zip(group.listeners) {
-                of_shard.push((index, socket));
+            for (shard_sockets, socket) in self.kafka.iter_mut().zip(group.listeners) {
+                shard_sockets.push((index, socket));
             }
         }
         let address = first.expect("a listener has an address");

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::sync::Once;
 
 use millrace_model::ShardId;
-use millrace_runtime::{Kind, Running, Start};
+use millrace_runtime::{Kind, RunningShard, StartOptions};
 
 use super::lifecycle::{self, ShardInputs};
 use super::{StartError, slice};
@@ -17,7 +17,7 @@ use super::{StartError, slice};
 /// The shard threads, each with a channel that disconnects when the shard exits. Each thread
 /// returns the number of logs that failed to write accepted records.
 #[derive(Default)]
-pub(super) struct Threads(Vec<(Running<usize>, flume::Receiver<Infallible>)>);
+pub(super) struct Threads(Vec<(RunningShard<usize>, flume::Receiver<Infallible>)>);
 
 impl Threads {
     /// Starts the shards, pinned to `cores` if given, and waits until each has its executor.
@@ -30,7 +30,7 @@ impl Threads {
         let mut executors = Vec::new();
         for inputs in all_inputs {
             let id = inputs.id;
-            let options = Start {
+            let options = StartOptions {
                 name: format!("shard-{id}"),
                 core: cores.map(|cores| cores[usize::from(id.0) % cores.len()]),
                 kind,
@@ -67,7 +67,7 @@ impl Threads {
         Ok(())
     }
 
-    pub(super) fn have_ended(&self) -> bool {
+    pub(super) fn have_exited(&self) -> bool {
         self.0.iter().all(|(_, ended)| ended.is_disconnected())
     }
 
@@ -93,7 +93,7 @@ thread_local! {
 
 /// Installs a panic hook that aborts the process after a shard's panic message is printed. A hook
 /// is needed because an executor may catch a task's panic and continue without the task.
-pub(super) fn end_process_on_panic_of_a_shard() {
+pub(super) fn abort_on_shard_panic() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let default_hook = std::panic::take_hook();

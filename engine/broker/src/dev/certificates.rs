@@ -17,7 +17,7 @@ use rcgen::{
 pub(super) struct Files {
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
-    pub(super) authority: PathBuf,
+    pub(super) ca: PathBuf,
 }
 
 /// The certificate authority of one cluster.
@@ -71,7 +71,7 @@ impl CertificateAuthority {
         let files = Files {
             certificate: directory.join("cert.pem"),
             key: directory.join("key.pem"),
-            authority: self.file.clone(),
+            ca: self.file.clone(),
         };
         fs::write(&files.certificate, signed.map_err(io::Error::other)?.pem())?;
         let mut options = OpenOptions::new();

@@ -28,7 +28,7 @@ const MIN_FREE_SPACE: u64 = 256 << 20;
 const ATTEMPTS: usize = 16;
 
 /// Number of attempts to remove a directory that brokers are still writing to.
-const REMOVALS: usize = 100;
+const REMOVE_ATTEMPTS: usize = 100;
 
 /// A locked temporary directory that is removed on drop.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         // Brokers that are still running may create files during the removal.
-        for _ in 0..REMOVALS {
+        for _ in 0..REMOVE_ATTEMPTS {
             match fs::remove_dir_all(&self.path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {}
                 _ => return,

@@ -30,7 +30,7 @@ use millrace_http_server::otlp;
 use millrace_model::BrokerId;
 use millrace_operations::operations::topics::NewTopic;
 use millrace_operations::operations::{
-    Caller, Intent, is_secured, missing_security, topics as of_topics,
+    Caller, Intent, is_secured, missing_security, topics as topic_operations,
 };
 use millrace_replication::cluster::BrokerState;
 use millrace_runtime::sleep;
@@ -56,15 +56,15 @@ pub(crate) enum Failure {
     /// The options or settings are invalid.
     Misconfigured(String),
     /// The host does not meet a requirement.
-    Unfit(String),
+    HostUnsuitable(String),
 }
 
 fn misconfigured(error: impl std::fmt::Display) -> Failure {
     Failure::Misconfigured(error.to_string())
 }
 
-fn unfit(error: impl std::fmt::Display) -> Failure {
-    Failure::Unfit(error.to_string())
+fn host_unsuitable(error: impl std::fmt::Display) -> Failure {
+    Failure::HostUnsuitable(error.to_string())
 }
 
 /// The listener addresses of a broker.
@@ -103,7 +103,7 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     settings::check(&effective, options.nodes).map_err(misconfigured)?;
     otlp::check(&effective.config).map_err(misconfigured)?;
     let topics = requested_topics(options).map_err(misconfigured)?;
-    let (sender, ended) = flume::unbounded();
+    let (sender, stop_requests) = flume::unbounded();
     let signal_sender = sender.clone();
     let notify = move |_| {
         // The send fails only if the process is already exiting.
@@ -112,13 +112,13 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     Signals::block()
         .and_then(|signals| signals.log_fatal(logging::crash_format(&effective)))
         .and_then(|signals| signals.listen(notify))
-        .map_err(unfit)?;
+        .map_err(host_unsuitable)?;
     logging::start(&effective);
     checks::raise_limits();
     if options.clock == DevClock::Manual {
         clock::freeze();
     }
-    let directory = Directory::create().map_err(unfit)?;
+    let directory = Directory::create().map_err(host_unsuitable)?;
     let brokers = Brokers::start(&layers, &effective, options.nodes, directory.path())?;
     brokers.create(topics)?;
     brokers.announce(effective.config.https().map_or("http", |_| "https"));
@@ -134,12 +134,12 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
             let _ = sender.send(());
         };
         let thread = thread::Builder::new().name("parent".to_owned());
-        thread.spawn(watch).map_err(unfit)?;
+        thread.spawn(watch).map_err(host_unsuitable)?;
     }
     // The signal thread never drops its sender.
-    let _ = ended.recv();
+    let _ = stop_requests.recv();
     // Skip the clean shutdown: the data is about to be deleted, so flushing it is pointless.
-    logging::end();
+    logging::disable();
     std::mem::forget(brokers);
     drop(directory);
     Ok(())
@@ -201,17 +201,17 @@ impl Brokers {
     fn create(&self, topics: Vec<NewTopic>) -> Result<(), Failure> {
         let count = self.0.len();
         for broker in &self.0 {
-            let formed = move |shard: &Shard| active(shard) == count;
+            let formed = move |shard: &Shard| active_brokers(shard) == count;
             let is_formed = broker.on_first_shard(move |shard| wait_for_condition(shard, formed));
             if is_formed != Some(true) {
-                return Err(unfit("the brokers did not form a cluster"));
+                return Err(host_unsuitable("the brokers did not form a cluster"));
             }
             let secured = |shard: Rc<Shard>| async move {
                 wait_for_condition(Rc::clone(&shard), is_secured).await;
                 missing_security(&shard)
             };
             if let Some(awaited) = broker.on_first_shard(secured).flatten() {
-                return Err(unfit(awaited));
+                return Err(host_unsuitable(awaited));
             }
             broker.on_first_shard(opening::open);
         }
@@ -292,8 +292,8 @@ impl DevStartError {
     fn into_failure(self) -> Failure {
         match self {
             Self::Settings(error) => Failure::Misconfigured(error),
-            Self::Files(error) => unfit(error),
-            Self::Start(error) => unfit(error),
+            Self::Files(error) => host_unsuitable(error),
+            Self::Start(error) => host_unsuitable(error),
         }
     }
 }
@@ -301,7 +301,7 @@ impl DevStartError {
 fn start(
     layers: &Layers,
     settings: Vec<(&str, String)>,
-    switchboard: &Arc<ShardRegistry>,
+    registry: &Arc<ShardRegistry>,
 ) -> Result<RunningBroker, DevStartError> {
     let rejected =
         |error: millrace_config::config::ConfigError| DevStartError::Settings(error.to_string());
@@ -310,7 +310,7 @@ fn start(
         layers = layers.flag(key, &value).map_err(rejected)?;
     }
     let config = layers.build().map_err(rejected)?.config;
-    Broker::start_in_dev(config, switchboard).map_err(DevStartError::Start)
+    Broker::start_in_dev(config, registry).map_err(DevStartError::Start)
 }
 
 fn cluster(
@@ -327,7 +327,7 @@ fn cluster(
     let id = random_cluster_id().map_err(DevStartError::Files)?;
     let ca =
         certificates::CertificateAuthority::create(location, id).map_err(DevStartError::Files)?;
-    let switchboard = Arc::default();
+    let registry = Arc::default();
     let mut brokers = Vec::new();
     for (node, quic) in (1..).zip(&ports) {
         let broker_dir = location.join(format!("broker-{node}"));
@@ -351,7 +351,7 @@ fn cluster(
             ("http", listener(config.http)),
             ("tls.certificate.file", path(&files.certificate)),
             ("tls.key.file", path(&files.key)),
-            ("tls.ca.file", path(&files.authority)),
+            ("tls.ca.file", path(&files.ca)),
         ];
         let replicas = nodes.min(3);
         for (key, value) in [
@@ -362,13 +362,13 @@ fn cluster(
                 settings.push((key, value.to_string()));
             }
         }
-        brokers.push(start(layers, settings, &switchboard)?);
+        brokers.push(start(layers, settings, &registry)?);
     }
     Ok(brokers)
 }
 
 /// Returns the number of active brokers in this shard's metadata.
-fn active(shard: &Shard) -> usize {
+fn active_brokers(shard: &Shard) -> usize {
     let cluster = shard.metadata().cluster();
     let states = cluster.brokers().map(|broker| &broker.state);
     states
@@ -377,19 +377,19 @@ fn active(shard: &Shard) -> usize {
 }
 
 /// Waits until a condition holds on a shard. Returns `false` on timeout.
-async fn wait_for_condition(shard: Rc<Shard>, is_so: impl Fn(&Shard) -> bool) -> bool {
+async fn wait_for_condition(shard: Rc<Shard>, condition: impl Fn(&Shard) -> bool) -> bool {
     let wait = async {
         shard.joined().wait().await;
-        while !is_so(&shard) {
+        while !condition(&shard) {
             sleep(POLL_INTERVAL).await;
         }
         true
     };
-    let too_long = async {
+    let timeout = async {
         sleep(FORMATION_TIMEOUT).await;
         false
     };
-    or(wait, too_long).await
+    or(wait, timeout).await
 }
 
 async fn create(shard: Rc<Shard>, topics: Vec<NewTopic>) -> Result<(), String> {
@@ -397,7 +397,7 @@ async fn create(shard: Rc<Shard>, topics: Vec<NewTopic>) -> Result<(), String> {
     for topic in topics {
         let name = topic.name.clone();
         while let Err(rejection) =
-            of_topics::create(&shard, &caller, topic.clone(), Intent::Apply).await
+            topic_operations::create(&shard, &caller, topic.clone(), Intent::Apply).await
         {
             if !rejection.code.is_retriable() {
                 return Err(format!("topic {name}: {}", rejection.message));

@@ -33,14 +33,14 @@ const ALIGN: usize = 4096;
 
 /// Minimum size of a large buffer. From this size on, pinning 4 KiB pages individually would
 /// dominate the cost of a transfer.
-const LARGE_FROM: usize = 64 << 10;
+const MIN_LARGE_LEN: usize = 64 << 10;
 
 /// The size class of a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Class {
     /// A few blocks.
     Small,
-    /// At least `LARGE_FROM` bytes.
+    /// At least `MIN_LARGE_LEN` bytes.
     Large,
 }
 
@@ -74,13 +74,13 @@ impl Class {
 
     // Not inlined, so that all other allocations go to the system without a stack frame.
     #[inline(never)]
-    fn take(self, count: u32) -> *mut u8 {
-        self.with(|chunks| chunks.take(count))
+    fn allocate(self, count: u32) -> *mut u8 {
+        self.with(|chunks| chunks.allocate(count))
     }
 
     #[inline(never)]
-    fn give_back(self, buffer: *mut u8, count: u32) {
-        self.with(|chunks| chunks.give_back(buffer, count));
+    fn deallocate(self, buffer: *mut u8, count: u32) {
+        self.with(|chunks| chunks.deallocate(buffer, count));
     }
 }
 
@@ -107,7 +107,7 @@ thread_local! {
 #[inline]
 fn units(layout: Layout) -> Option<(Class, u32)> {
     let size = layout.size();
-    let class = match size < LARGE_FROM {
+    let class = match size < MIN_LARGE_LEN {
         true => Class::Small,
         false => Class::Large,
     };
@@ -125,9 +125,9 @@ impl Chunks {
         }))
     }
 
-    fn take(&mut self, count: u32) -> *mut u8 {
+    fn allocate(&mut self, count: u32) -> *mut u8 {
         let free = self.occupancy.free();
-        let (chunk, at) = match self.occupancy.take(count) {
+        let (chunk, at) = match self.occupancy.allocate(count) {
             Some(run) => run,
             None => {
                 let chunk = map_chunk(self.class);
@@ -135,7 +135,7 @@ impl Chunks {
                     return chunk;
                 }
                 self.occupancy.add(chunk.expose_provenance());
-                let allocated = self.occupancy.take(count);
+                let allocated = self.occupancy.allocate(count);
                 allocated.expect("no run is longer than a chunk")
             }
         };
@@ -145,13 +145,13 @@ impl Chunks {
         ptr::with_exposed_provenance_mut(chunk + at as usize * self.class.unit())
     }
 
-    fn give_back(&mut self, buffer: *mut u8, count: u32) {
+    fn deallocate(&mut self, buffer: *mut u8, count: u32) {
         let address = buffer.expose_provenance();
         let (unit, len) = (self.class.unit(), self.class.chunk());
         let at = u32::try_from(address % len / unit).expect("a chunk has about a hundred units");
         if self
             .occupancy
-            .give_back(address & !(len - 1), at, count)
+            .deallocate(address & !(len - 1), at, count)
             .is_none()
         {
             // The buffer belongs to another thread, whose bitmap keeps it marked as used. Unmap its
@@ -272,7 +272,7 @@ fn unmap(from: *mut u8, len: usize) {
     }
 }
 
-// SAFETY: `take` returns memory with at least the layout's size and alignment, which is exclusive
+// SAFETY: `allocate` returns memory with at least the layout's size and alignment, which is exclusive
 // until it is freed with the same layout. The layout selects the same allocator for both calls.
 // Nothing here unwinds: the occupancy map allocates from `System`, because it never requests block
 // alignment.
@@ -280,7 +280,7 @@ unsafe impl GlobalAlloc for DeviceMemory {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match units(layout) {
-            Some((class, count)) => class.take(count),
+            Some((class, count)) => class.allocate(count),
             // SAFETY: the caller upholds the contract of `alloc`.
             None => unsafe { System.alloc(layout) },
         }
@@ -289,7 +289,7 @@ unsafe impl GlobalAlloc for DeviceMemory {
     #[inline]
     unsafe fn dealloc(&self, buffer: *mut u8, layout: Layout) {
         match units(layout) {
-            Some((class, count)) => class.give_back(buffer, count),
+            Some((class, count)) => class.deallocate(buffer, count),
             // SAFETY: the caller upholds the contract of `dealloc`, and the buffer came from
             // `System`.
             None => unsafe { System.dealloc(buffer, layout) },
@@ -351,9 +351,9 @@ mod tests {
     fn only_device_aligned_layouts_use_the_allocator() {
         assert_eq!(units(layout(ALIGN - 1)), None);
         assert_eq!(units(layout(ALIGN)), Some((Class::Small, 1)));
-        assert_eq!(units(layout(LARGE_FROM - 1)), Some((Class::Small, 16)));
-        assert_eq!(units(layout(LARGE_FROM)), Some((Class::Large, 4)));
-        assert_eq!(units(layout(LARGE_FROM + 1)), Some((Class::Large, 5)));
+        assert_eq!(units(layout(MIN_LARGE_LEN - 1)), Some((Class::Small, 16)));
+        assert_eq!(units(layout(MIN_LARGE_LEN)), Some((Class::Large, 4)));
+        assert_eq!(units(layout(MIN_LARGE_LEN + 1)), Some((Class::Large, 5)));
         assert_eq!(units(layout(CHUNK)), Some((Class::Large, 128)));
         assert_eq!(units(layout(CHUNK + 1)), None);
         assert_eq!(units(Layout::from_size_align(CHUNK, 64).unwrap()), None);
@@ -361,8 +361,8 @@ mod tests {
 
     #[test]
     fn buffers_do_not_overlap_and_free_chunks_are_released() {
-        allocate(Class::Large, 60, LARGE_FROM..=CHUNK / 2);
-        allocate(Class::Small, 900, ALIGN..=LARGE_FROM - 1);
+        allocate(Class::Large, 60, MIN_LARGE_LEN..=CHUNK / 2);
+        allocate(Class::Small, 900, ALIGN..=MIN_LARGE_LEN - 1);
     }
 
     fn allocate(class: Class, max: usize, sizes: std::ops::RangeInclusive<usize>) {
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn preallocated_chunks_are_used_first_and_released() {
+    fn prefaulted_chunks_are_used_first_and_released() {
         std::thread::spawn(|| {
             assert!(!needs_chunks(), "no buffer has been requested yet");
             // SAFETY: the layout is not empty.

@@ -56,7 +56,7 @@ impl Occupancy {
 
     /// Allocates a run of units from the lowest chunk known to have room, so that the highest
     /// chunks become free.
-    pub(super) fn take(&mut self, count: u32) -> Option<(usize, u32)> {
+    pub(super) fn allocate(&mut self, count: u32) -> Option<(usize, u32)> {
         let fitting_bucket = count.next_power_of_two().ilog2() as usize;
         let candidates = self.by_free_run[count.ilog2() as usize]
             .iter()
@@ -73,7 +73,7 @@ impl Occupancy {
     }
 
     /// Frees a run. Returns `None` if the chunk is unknown.
-    pub(super) fn give_back(&mut self, chunk: usize, at: u32, count: u32) -> Option<()> {
+    pub(super) fn deallocate(&mut self, chunk: usize, at: u32, count: u32) -> Option<()> {
         let before = *self.allocated.get(&chunk)?;
         self.change(chunk, before, before & !(ones(count) << at));
         Some(())
@@ -158,19 +158,23 @@ mod tests {
     fn allocation_uses_the_lowest_chunk_with_room() {
         let mut occupancy = Occupancy::new();
         (1..=3).for_each(|chunk| occupancy.add(chunk));
-        assert_eq!(occupancy.take(120), Some((1, 0)));
-        assert_eq!(occupancy.take(60), Some((2, 0)));
+        assert_eq!(occupancy.allocate(120), Some((1, 0)));
+        assert_eq!(occupancy.allocate(60), Some((2, 0)));
         // Take five of the remaining eight units, then three.
-        assert_eq!(occupancy.take(5), Some((1, 120)));
-        assert_eq!(occupancy.take(3), Some((1, 125)));
-        assert_eq!(occupancy.take(68), Some((2, 60)), "the run fits exactly");
+        assert_eq!(occupancy.allocate(5), Some((1, 120)));
+        assert_eq!(occupancy.allocate(3), Some((1, 125)));
+        assert_eq!(
+            occupancy.allocate(68),
+            Some((2, 60)),
+            "the run fits exactly"
+        );
         assert_eq!((occupancy.chunks(), occupancy.free()), (3, 1));
-        assert_eq!(occupancy.take(128), Some((3, 0)));
-        assert_eq!(occupancy.take(1), None);
-        occupancy.give_back(2, 60, 1).unwrap();
-        assert_eq!(occupancy.take(1), Some((2, 60)));
-        occupancy.give_back(3, 0, 128).unwrap();
-        assert_eq!(occupancy.give_back(4, 0, 1), None);
+        assert_eq!(occupancy.allocate(128), Some((3, 0)));
+        assert_eq!(occupancy.allocate(1), None);
+        occupancy.deallocate(2, 60, 1).unwrap();
+        assert_eq!(occupancy.allocate(1), Some((2, 60)));
+        occupancy.deallocate(3, 0, 128).unwrap();
+        assert_eq!(occupancy.deallocate(4, 0, 1), None);
         assert_eq!(
             (occupancy.remove_free(), occupancy.remove_free()),
             (Some(3), None)

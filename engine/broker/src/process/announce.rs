@@ -10,17 +10,17 @@ use crate::supervisor;
 
 /// The listener addresses of a broker.
 #[derive(Clone, Copy)]
-pub(super) struct Listening {
+pub(super) struct ListenerAddresses {
     pub(super) quic: SocketAddr,
     pub(super) kafka: Option<SocketAddr>,
     pub(super) http: Option<SocketAddr>,
 }
 
 /// Prints the banner and the `ready` line, and notifies the supervisor.
-pub(super) fn ready(config: &Config, listening: Listening) {
-    write_error(&banner(config, listening));
+pub(super) fn ready(config: &Config, addresses: ListenerAddresses) {
+    write_error(&banner(config, addresses));
     // Ignore errors: a supervisor that closed the pipe does not need the line.
-    let _ = writeln!(io::stdout(), "{}", ready_line(listening));
+    let _ = writeln!(io::stdout(), "{}", ready_line(addresses));
     let _ = io::stdout().flush();
     supervisor::notify("READY=1");
 }
@@ -40,7 +40,7 @@ pub(super) fn kafka_ready_lines(node_id: u32) {
 }
 
 /// Formats the `ready` line, which gives scripts the addresses of the enabled listeners.
-fn ready_line(Listening { quic, kafka, http }: Listening) -> String {
+fn ready_line(ListenerAddresses { quic, kafka, http }: ListenerAddresses) -> String {
     let labeled = |name: &str, address: Option<SocketAddr>| {
         address.map_or_else(String::new, |address| format!(" {name}={address}"))
     };
@@ -57,7 +57,7 @@ pub(super) fn reachable(mut listener: SocketAddr) -> SocketAddr {
 }
 
 /// Formats the startup banner with example commands.
-fn banner(config: &Config, Listening { quic, kafka, http }: Listening) -> String {
+fn banner(config: &Config, ListenerAddresses { quic, kafka, http }: ListenerAddresses) -> String {
     let local = reachable(quic);
     let broker = if local.port() == millrace_wire::DEFAULT_PORT {
         String::new()
@@ -72,10 +72,10 @@ fn banner(config: &Config, Listening { quic, kafka, http }: Listening) -> String
     });
     // The example would fail on a listener that needs credentials.
     let first = config.kafka_listeners().into_iter().next();
-    let needs_more =
+    let needs_credentials =
         first.is_some_and(|it| it.protocol.requires_tls() || it.protocol.requires_sasl());
     let kafka = kafka
-        .filter(|_| !needs_more)
+        .filter(|_| !needs_credentials)
         .map_or_else(String::new, |kafka| {
             let kafka = reachable(kafka);
             format!("  kafka    echo world | kcat -b {kafka} -P -t hello\n")
@@ -95,8 +95,8 @@ mod tests {
     use super::*;
     use millrace_config::config::Layers;
 
-    fn listening_on(quic: &str) -> Listening {
-        Listening {
+    fn listening_on(quic: &str) -> ListenerAddresses {
+        ListenerAddresses {
             quic: quic.parse().unwrap(),
             kafka: None,
             http: None,
@@ -105,16 +105,16 @@ mod tests {
 
     #[test]
     fn the_ready_line_omits_disabled_listeners() {
-        let mut listening = listening_on("127.0.0.1:4000");
-        assert_eq!(ready_line(listening), "ready quic=127.0.0.1:4000");
-        listening.http = Some("[::1]:5000".parse().unwrap());
+        let mut addresses = listening_on("127.0.0.1:4000");
+        assert_eq!(ready_line(addresses), "ready quic=127.0.0.1:4000");
+        addresses.http = Some("[::1]:5000".parse().unwrap());
         assert_eq!(
-            ready_line(listening),
+            ready_line(addresses),
             "ready quic=127.0.0.1:4000 http=[::1]:5000"
         );
-        listening.kafka = Some("127.0.0.1:9092".parse().unwrap());
+        addresses.kafka = Some("127.0.0.1:9092".parse().unwrap());
         assert_eq!(
-            ready_line(listening),
+            ready_line(addresses),
             "ready quic=127.0.0.1:4000 kafka=127.0.0.1:9092 http=[::1]:5000"
         );
     }

@@ -7,7 +7,7 @@ use millrace_config::config::Config;
 use millrace_config::signals::SignalAction;
 use millrace_operations::operations::missing_security;
 
-use super::announce::{self, Listening};
+use super::announce::{self, ListenerAddresses};
 use crate::broker::RunningBroker;
 use crate::reload::Reloader;
 use crate::supervisor;
@@ -37,12 +37,12 @@ pub(super) fn until_stopped(
     started_at: Instant,
 ) -> &'static str {
     let ready = || {
-        let listening = Listening {
+        let addresses = ListenerAddresses {
             quic: broker.quic(),
             kafka: broker.kafka(),
             http: broker.http(),
         };
-        announce::ready(config, listening);
+        announce::ready(config, addresses);
         tracing::debug!(ready_ms = started_at.elapsed().as_millis(), "ready");
     };
     // `Some` until the broker serves clients.

@@ -132,7 +132,7 @@ fn distribute(
     let mut lacks_chunks = vec![false; inboxes.len()];
     let mut cost = INITIAL_COST;
     loop {
-        let event = match shares.pause(Instant::now()) {
+        let event = match shares.poll_delay(Instant::now()) {
             Some(pause) => events.recv_timeout(pause),
             None => events.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
@@ -154,7 +154,11 @@ fn distribute(
             // anyway. If the shard has exited, the broker stops.
             let _ = inboxes[order.shard].send(execute(order, chunks, base));
         };
-        for order in shares.handle_sample(Instant::now(), kernel.room(), kernel.waited()) {
+        for order in shares.handle_sample(
+            Instant::now(),
+            kernel.available_memory(),
+            kernel.memory_stall_time(),
+        ) {
             notify(order, Vec::new());
         }
         if let Some(shard) = shares.next(Instant::now()) {
@@ -182,7 +186,7 @@ fn execute(order: Order, chunks: Vec<PrefaultedChunk>, base: BaseCacheSizes) -> 
     Message::Work(Box::new(move |shard: &Rc<Shard>| {
         device_memory::add_prefaulted(chunks);
         shard.metrics().set(Gauge::ReaderMemory, order.bytes);
-        let limits = base.with(order.bytes);
+        let limits = base.limits_with(order.bytes);
         let Some((bytes, reason)) = order.returned else {
             return shard.directories().storage().set_reader_memory(limits);
         };
@@ -190,8 +194,12 @@ fn execute(order: Order, chunks: Vec<PrefaultedChunk>, base: BaseCacheSizes) -> 
         device_memory::release_prefaulted();
         // When all extra memory is returned, briefly drop the limits further so that idle logs
         // release their pages too.
-        let is_over = order.bytes == 0;
-        let interim_limits = if is_over { base.min_limits() } else { limits };
+        let returns_all = order.bytes == 0;
+        let interim_limits = if returns_all {
+            base.min_limits()
+        } else {
+            limits
+        };
         shard
             .directories()
             .storage()
@@ -202,7 +210,7 @@ fn execute(order: Order, chunks: Vec<PrefaultedChunk>, base: BaseCacheSizes) -> 
             while trimming.directories().storage().trim() {
                 time_slice.proceed().await;
             }
-            if is_over {
+            if returns_all {
                 trimming.directories().storage().set_reader_memory(limits);
             }
         });
@@ -212,18 +220,18 @@ fn execute(order: Order, chunks: Vec<PrefaultedChunk>, base: BaseCacheSizes) -> 
 impl BaseCacheSizes {
     /// Returns the smallest limits: the explicit sizes, and zero for `auto`.
     fn min_limits(self) -> Limits {
-        let set = |size: MemorySize| match size {
+        let explicit_size = |size: MemorySize| match size {
             MemorySize::Auto | MemorySize::AutoWithMinimum(_) => 0,
             MemorySize::Bytes(bytes) => bytes.as_usize(),
         };
         Limits {
-            tail_bytes: set(self.tail),
-            read_cache_bytes: set(self.cache),
+            tail_bytes: explicit_size(self.tail),
+            read_cache_bytes: explicit_size(self.cache),
         }
     }
 
     /// Returns the limits of a shard that has `extra` extra bytes.
-    fn with(self, extra: u64) -> Limits {
+    fn limits_with(self, extra: u64) -> Limits {
         let sum = |size: MemorySize, extra: u64| {
             let extra = match size {
                 MemorySize::Auto | MemorySize::AutoWithMinimum(_) => extra,
@@ -261,7 +269,7 @@ mod tests {
         const MIB: usize = 1 << 20;
         let set = MemorySize::Bytes(ByteSize(5 << 20));
         let limits = |tail, cache| {
-            let limits = BaseCacheSizes { tail, cache }.with(400 << 20);
+            let limits = BaseCacheSizes { tail, cache }.limits_with(400 << 20);
             (limits.tail_bytes / MIB, limits.read_cache_bytes / MIB)
         };
         assert_eq!(limits(MemorySize::Auto, MemorySize::Auto), (432, 132));

@@ -44,7 +44,7 @@ const CPU_DIVISOR: u32 = 10;
 const SHORTAGE_VALIDITY: Duration = Duration::from_secs(10);
 
 /// A cache miss within this time indicates that more memory would help.
-const MISSED: Duration = Duration::from_secs(60 * 60);
+const MISS_VALIDITY: Duration = Duration::from_secs(60 * 60);
 
 /// All extra memory is returned if no shard has reported a shortage for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -91,7 +91,7 @@ pub(super) struct Shares {
     /// The free memory at the last poll.
     free: u64,
     /// An earlier sample of the memory that would be free without the shards' extra memory.
-    before: Option<(Instant, u64)>,
+    previous_sample: Option<(Instant, u64)>,
     last_shortage: Option<Instant>,
     pressure_until: Option<Instant>,
     grow_from: Option<Instant>,
@@ -114,7 +114,7 @@ impl Shares {
             allowed: 0,
             last_poll: None,
             free: 0,
-            before: None,
+            previous_sample: None,
             last_shortage: None,
             pressure_until: None,
             grow_from: None,
@@ -137,17 +137,17 @@ impl Shares {
         &mut self,
         now: Instant,
         available: Option<AvailableMemory>,
-        waited: Duration,
+        stall_time: Duration,
     ) -> Vec<Order> {
-        if let Some((polled_at, before)) = self.last_poll.replace((now, waited)) {
+        if let Some((polled_at, before)) = self.last_poll.replace((now, stall_time)) {
             let elapsed = now.saturating_duration_since(polled_at);
             let is_scarce = available
                 .is_some_and(|available| available.free < available.total / LOW_MEMORY_DIVISOR);
-            if is_scarce && waited.saturating_sub(before) > elapsed / PRESSURE_DIVISOR {
+            if is_scarce && stall_time.saturating_sub(before) > elapsed / PRESSURE_DIVISOR {
                 self.pressure_until = Some(now + GROWTH_BACKOFF);
             }
         }
-        let is_pressed = self.pressure_until.is_some_and(|until| now < until);
+        let is_under_pressure = self.pressure_until.is_some_and(|until| now < until);
         let allocated = self.allocated();
         let is_idle = self
             .last_shortage
@@ -159,7 +159,7 @@ impl Shares {
         let (allowed, reason) = match available {
             _ if is_idle => (0, ReturnReason::Idle),
             Some(available) if is_running_out => (0, ReturnReason::LowMemory(available.limiter)),
-            Some(available) if is_pressed && allocated <= normal_limit => {
+            Some(available) if is_under_pressure && allocated <= normal_limit => {
                 (allowed(allocated, &available, true), ReturnReason::Pressure)
             }
             Some(available) => (normal_limit, ReturnReason::LowMemory(available.limiter)),
@@ -202,11 +202,11 @@ impl Shares {
     }
 
     /// Returns the time until the next poll, or `None` to wait only for reports from shards.
-    pub(super) fn pause(&self, now: Instant) -> Option<Duration> {
+    pub(super) fn poll_delay(&self, now: Instant) -> Option<Duration> {
         let interval = Duration::from_millis(self.free / MAX_ALLOCATION_RATE)
             .clamp(MIN_POLL_INTERVAL, POLL_INTERVAL);
-        let inspected = self.last_poll.filter(|_| self.allocated() > 0);
-        let check = inspected.map(|(at, _)| at + interval);
+        let last_poll = self.last_poll.filter(|_| self.allocated() > 0);
+        let check = last_poll.map(|(at, _)| at + interval);
         let shortages = self.shards.iter().filter_map(|share| share.shortage_since);
         let grow = self
             .shards
@@ -225,12 +225,12 @@ impl Shares {
     /// [`EXHAUSTION_HORIZON`].
     fn is_running_out(&mut self, now: Instant, allocated: u64) -> bool {
         let total = allocated.saturating_add(self.free);
-        let (sampled_at, before) = *self.before.get_or_insert((now, total));
+        let (sampled_at, before) = *self.previous_sample.get_or_insert((now, total));
         let elapsed = now.saturating_duration_since(sampled_at);
         if elapsed < MIN_POLL_INTERVAL {
             return false;
         }
-        self.before = Some((now, total));
+        self.previous_sample = Some((now, total));
         let consumed = u128::from(before.saturating_sub(total));
         consumed * EXHAUSTION_HORIZON.as_micros() > u128::from(self.free) * elapsed.as_micros()
     }
@@ -280,16 +280,16 @@ impl Shares {
 
 impl Share {
     fn needs_memory(&self, now: Instant) -> bool {
-        let is_recent = |at: Instant| now.saturating_duration_since(at) < MISSED;
+        let is_recent = |at: Instant| now.saturating_duration_since(at) < MISS_VALIDITY;
         self.shortage_since.is_some() && self.missed_at.is_some_and(is_recent)
     }
 }
 
 /// Returns the limit for all shards, given that they hold `allocated` bytes and `available` is still
 /// available.
-fn allowed(allocated: u64, available: &AvailableMemory, is_pressed: bool) -> u64 {
+fn allowed(allocated: u64, available: &AvailableMemory, is_under_pressure: bool) -> u64 {
     let total = allocated.saturating_add(available.free);
-    let part = match is_pressed {
+    let part = match is_under_pressure {
         true => total / 4,
         false => total / 2,
     };
@@ -386,7 +386,7 @@ mod tests {
         let (mut free, mut at) = (0, now);
         while shares.allocated() > 0 {
             at += shares
-                .pause(at)
+                .poll_delay(at)
                 .expect("allocated memory is still monitored");
             // 4 GiB per second.
             let consumed = (at - now).as_millis() as u64 * (4 << 20);
@@ -437,7 +437,7 @@ mod tests {
         shares.record_shortage(now, 0, 0);
         shares.handle_sample(now, available_memory(8 * GIB), Duration::ZERO);
         assert_eq!(
-            (shares.next(now), shares.pause(now)),
+            (shares.next(now), shares.poll_delay(now)),
             (None, Some(SHORTAGE_VALIDITY))
         );
         // The shard is prompted again. Without new writes it reports nothing, and no timer remains.
@@ -447,12 +447,12 @@ mod tests {
             Duration::ZERO,
         );
         assert_eq!(orders.len(), 1);
-        assert_eq!(shares.pause(now + SHORTAGE_VALIDITY), None);
+        assert_eq!(shares.poll_delay(now + SHORTAGE_VALIDITY), None);
         shares.record_shortage(now + SHORTAGE_VALIDITY, 0, 1);
         assert_eq!(shares.next(now + SHORTAGE_VALIDITY), Some(0));
-        shares.record_shortage(now + SHORTAGE_VALIDITY + MISSED, 0, 1);
+        shares.record_shortage(now + SHORTAGE_VALIDITY + MISS_VALIDITY, 0, 1);
         assert_eq!(
-            shares.next(now + SHORTAGE_VALIDITY + MISSED),
+            shares.next(now + SHORTAGE_VALIDITY + MISS_VALIDITY),
             None,
             "the earlier shortage has expired"
         );
@@ -492,6 +492,6 @@ mod tests {
         );
         assert!(orders.iter().all(|order| order.bytes == 0));
         assert!(matches!(orders[1].returned, Some((_, ReturnReason::Idle))));
-        assert_eq!(shares.pause(now + IDLE_TIMEOUT), None);
+        assert_eq!(shares.poll_delay(now + IDLE_TIMEOUT), None);
     }
 }

@@ -65,7 +65,7 @@ impl HostTimes {
         let kernel = Kernel::current();
         Self {
             at,
-            throttled: kernel.throttled(),
+            throttled: kernel.throttled_time(),
             stolen: kernel.steal_times(),
         }
     }

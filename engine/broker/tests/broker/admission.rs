@@ -9,7 +9,7 @@ use millrace_engine::config::{Config, KafkaListener, ListenerProtocol, Security,
 use millrace_net::tls::Password;
 use millrace_security::Principal;
 
-use crate::logins::{code, connect_as, options_of, password_of, stored};
+use crate::logins::{code, connect_as, options_of, password_of, stored_passwords};
 use crate::rig::{Rig, produce, producer};
 
 fn listener(name: &str, protocol: ListenerProtocol, users: &[&str]) -> KafkaListener {
@@ -149,7 +149,7 @@ async fn streams_of_an_anonymous_client_end_when_the_cluster_closes() {
     let options = ConsumerOptions::new("t").from(OffsetSpec::Earliest);
     let mut consumer = anonymous.consumer(options).await.unwrap();
     consumer.next().await.unwrap();
-    let created = anonymous.create_user("admin", stored("admin"), false);
+    let created = anonymous.create_user("admin", stored_passwords("admin"), false);
     created.await.unwrap();
     let admin = connect_as(&rig, "admin").await;
     produce(&producer(&admin, "t").await, ["secret".to_owned()]).await;
@@ -162,7 +162,7 @@ async fn a_deny_rule_ends_a_consume_stream() {
     let rig = Rig::start();
     let local = rig.client().await;
     create_topic(&local, "t").await;
-    let created = local.create_user("admin", stored("admin"), false);
+    let created = local.create_user("admin", stored_passwords("admin"), false);
     created.await.unwrap();
     let sender = producer(&local, "t").await;
     produce(&sender, ["allowed".to_owned()]).await;

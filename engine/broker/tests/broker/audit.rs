@@ -3,7 +3,7 @@
 use millrace_client::{Client, ConnectOptions, Credentials};
 use serde_json::{Value, json};
 
-use crate::logins::{connect_as, options_of, stored};
+use crate::logins::{connect_as, options_of, stored_passwords};
 use crate::rig::Rig;
 
 /// The documentation of the audit file.
@@ -11,8 +11,8 @@ const PAGE: &str = include_str!("../../../../docs/security.md");
 
 fn has_entry(lines: &[Value], expected: &Value) -> bool {
     let expected = expected.as_object().unwrap();
-    let is_it = |line: &Value| expected.iter().all(|(name, value)| line[name] == *value);
-    lines.iter().any(is_it)
+    let is_match = |line: &Value| expected.iter().all(|(name, value)| line[name] == *value);
+    lines.iter().any(is_match)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -23,12 +23,12 @@ async fn the_file_records_logins_denials_and_changes() {
     let local = rig.client().await;
     local.create_topic("t", Some(1), &[]).await.unwrap();
     local
-        .create_user("admin", stored("admin"), false)
+        .create_user("admin", stored_passwords("admin"), false)
         .await
         .unwrap();
     let admin = connect_as(&rig, "admin").await;
     admin
-        .create_user("alice", stored("alice"), false)
+        .create_user("alice", stored_passwords("alice"), false)
         .await
         .unwrap();
     let with_client_id = ConnectOptions {

@@ -34,7 +34,7 @@ async fn hundreds_of_connections_produce_to_one_partition() {
 }
 
 /// More than a connection's initial stream limit. A producer has one stream per partition.
-const STREAMS_OF_ONE: usize = 2_500;
+const STREAMS_PER_CONNECTION: usize = 2_500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_connection_may_have_thousands_of_streams() {
@@ -45,10 +45,10 @@ async fn one_connection_may_have_thousands_of_streams() {
     let shards = rig.broker().shards();
     let raw = Raw::connect(rig.addr(), log.shard(shards).0, shards.get()).await;
     let mut streams = Vec::new();
-    for _ in 0..STREAMS_OF_ONE {
+    for _ in 0..STREAMS_PER_CONNECTION {
         streams.push(raw.produce(log, Acks::All).await.0);
     }
-    for stream in [0, STREAMS_OF_ONE - 1] {
+    for stream in [0, STREAMS_PER_CONNECTION - 1] {
         let stream = &mut streams[stream];
         stream
             .send

@@ -10,7 +10,7 @@ use millrace_client::{GroupOptions, OffsetReset, ProducerRecord};
 use millrace_model::Timestamp;
 use serde_json::{Value, json};
 
-use crate::logins::{connect_as, password_of, stored};
+use crate::logins::{connect_as, password_of, stored_passwords};
 use crate::rig::{Rig, producer};
 
 /// The headers that a mutating API request needs.
@@ -120,7 +120,7 @@ fn normalize(mut value: Value) -> Value {
     value
 }
 
-async fn filled() -> Rig {
+async fn populated_rig() -> Rig {
     let rig = Rig::start();
     let client = rig.client().await;
     let configs = [("retention.ms", "3600000")];
@@ -145,7 +145,7 @@ async fn filled() -> Rig {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_route_responds() {
-    let rig = filled().await;
+    let rig = populated_rig().await;
     let session = json!({"user": null, "may_change": true, "why_not": null, "logins": false, "sees_all": true});
     assert_eq!(get(&rig, "session"), session);
 
@@ -268,7 +268,7 @@ async fn every_route_responds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_are_read_in_both_directions() {
-    let rig = filled().await;
+    let rig = populated_rig().await;
     let newest = get(&rig, "topics/orders/records?limit=4");
     let keys = |page: &Value| -> Vec<String> {
         let records = page["records"].as_array().unwrap().iter();
@@ -444,7 +444,7 @@ async fn each_topic_change_returns_its_command() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_is_described_and_its_offsets_are_reset() {
-    let rig = filled().await;
+    let rig = populated_rig().await;
     let client = rig.client().await;
     let options = GroupOptions::new("billing")
         .topic("orders")
@@ -497,7 +497,7 @@ async fn a_group_is_described_and_its_offsets_are_reset() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_search_reports_its_hits_and_its_completion() {
-    let rig = filled().await;
+    let rig = populated_rig().await;
     let response = call(
         &rig,
         "GET /api/v1/topics/orders/search?q=value.id%3C2",
@@ -519,7 +519,7 @@ async fn a_search_reports_its_hits_and_its_completion() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn following_delivers_new_records() {
-    let rig = filled().await;
+    let rig = populated_rig().await;
     let mut stream = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
     let request = "GET /api/v1/topics/orders/follow?q=key:new HTTP/1.1\r\nhost: localhost\r\n\r\n";
     stream.write_all(request.as_bytes()).unwrap();
@@ -624,10 +624,10 @@ fn a_browser_gets_the_console_at_any_path() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_console_requires_login_on_a_secured_cluster() {
-    let rig = filled().await;
+    let rig = populated_rig().await;
     let client = rig.client().await;
     client
-        .create_user("admin", stored("admin"), false)
+        .create_user("admin", stored_passwords("admin"), false)
         .await
         .unwrap();
     let session = get(&rig, "session");
@@ -668,7 +668,7 @@ async fn the_console_requires_login_on_a_secured_cluster() {
     // A user without permissions can neither see nor change anything.
     let admin = connect_as(&rig, "admin").await;
     admin
-        .create_user("alice", stored("alice"), false)
+        .create_user("alice", stored_passwords("alice"), false)
         .await
         .unwrap();
     let alice = BASE64_STANDARD.encode(format!("alice:{}", password_of("alice")));

@@ -150,14 +150,14 @@ async fn mutual_forwarding_does_not_deadlock_on_memory() {
     let client = rig.client().await;
     client.create_topic("t", Some(8), &[]).await.unwrap();
     let shards = rig.broker().shards();
-    let mut of_shards = BTreeMap::new();
+    let mut log_by_shard = BTreeMap::new();
     for partition in 0..8 {
         let log = log_of(&client, "t", partition).await;
-        of_shards.entry(log.shard(shards)).or_insert(log);
+        log_by_shard.entry(log.shard(shards)).or_insert(log);
     }
-    assert_eq!(of_shards.len(), 2, "both shards own a partition");
+    assert_eq!(log_by_shard.len(), 2, "both shards own a partition");
     let mut tasks = Vec::new();
-    for log in of_shards.into_values() {
+    for log in log_by_shard.into_values() {
         let raw = connect_to_non_owner(&rig, log).await;
         let (produce, _) = raw.produce(log, Acks::All).await;
         tasks.push(tokio::spawn(async move {

@@ -170,7 +170,7 @@ async fn a_corrupt_partition_is_reported_and_the_broker_stays_ready() {
     assert_eq!(damaged.filter(|line| line.ends_with(" 1")).count(), 1);
 
     // Once logins are required, an anonymous client learns only the number of such partitions.
-    let password = logins::stored("admin");
+    let password = logins::stored_passwords("admin");
     client.create_user("admin", password, false).await.unwrap();
     let ready = get(&rig, "/readyz");
     assert!(ready.starts_with("HTTP/1.1 200"), "{ready}");
@@ -179,7 +179,7 @@ async fn a_corrupt_partition_is_reported_and_the_broker_stays_ready() {
     // A user who may describe the cluster sees the name only with Describe on the topic.
     const DESCRIBE: i8 = 8;
     let admin = logins::connect_as(&rig, "admin").await;
-    let password = logins::stored("alice");
+    let password = logins::stored_passwords("alice");
     admin.create_user("alice", password, false).await.unwrap();
     let mut on_cluster = logins::rule(DESCRIBE, "kafka-cluster");
     on_cluster.resource = 4;

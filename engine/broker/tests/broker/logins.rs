@@ -21,7 +21,7 @@ pub(crate) fn password_of(user: &str) -> String {
     format!("p\u{e4}ss: of {user}, =")
 }
 
-pub(crate) fn stored(user: &str) -> Vec<StoredPassword> {
+pub(crate) fn stored_passwords(user: &str) -> Vec<StoredPassword> {
     let rounds = NonZeroU32::new(4_096).unwrap();
     let password = Secret::from(password_of(user));
     passwords_to_wire(for_every_mechanism(&password, [[1; 24], [2; 24]], rounds))
@@ -86,15 +86,17 @@ async fn a_login_grants_exactly_the_permissions_of_its_user() {
         1
     );
     local
-        .create_user("admin", stored("admin"), false)
+        .create_user("admin", stored_passwords("admin"), false)
         .await
         .unwrap();
     let admin = connect_as(&rig, "admin").await;
     admin
-        .create_user("alice", stored("alice"), false)
+        .create_user("alice", stored_passwords("alice"), false)
         .await
         .unwrap();
-    let duplicate = admin.create_user("alice", stored("alice"), false).await;
+    let duplicate = admin
+        .create_user("alice", stored_passwords("alice"), false)
+        .await;
     assert_eq!(code(duplicate), ErrorCode::DuplicateResource);
     let alice = connect_as(&rig, "alice").await;
     let options = || ConsumerOptions::new("t").from(OffsetSpec::Earliest);
@@ -111,7 +113,11 @@ async fn a_login_grants_exactly_the_permissions_of_its_user() {
     };
     assert_eq!(code(rejected.await), ErrorCode::TopicAuthorizationFailed);
     assert_eq!(
-        code(alice.create_user("eve", stored("eve"), true).await),
+        code(
+            alice
+                .create_user("eve", stored_passwords("eve"), true)
+                .await
+        ),
         ErrorCode::ClusterAuthorizationFailed
     );
     let wrong_password = ConnectOptions {
@@ -131,12 +137,12 @@ async fn revocation_ends_streams_and_user_deletion_closes_connections() {
     // One partition per shard, so that at least one request is forwarded.
     local.create_topic("t", Some(2), &[]).await.unwrap();
     local
-        .create_user("admin", stored("admin"), false)
+        .create_user("admin", stored_passwords("admin"), false)
         .await
         .unwrap();
     let admin = connect_as(&rig, "admin").await;
     admin
-        .create_user("alice", stored("alice"), false)
+        .create_user("alice", stored_passwords("alice"), false)
         .await
         .unwrap();
     allow(&admin, vec![rule(READ, "t"), rule(WRITE, "t")]).await;
@@ -213,7 +219,7 @@ async fn with_required_logins_the_first_user_comes_from_a_file() {
     let admin = connect_as(&rig, "admin").await;
     admin.create_topic("t", Some(1), &[]).await.unwrap();
     admin
-        .create_user("alice", stored("alice"), false)
+        .create_user("alice", stored_passwords("alice"), false)
         .await
         .unwrap();
     let secret = password_of("admin");

@@ -23,7 +23,7 @@ use millrace_replication::cluster::{
     Cluster, Command, Endpoint, FeatureRange, PeerAddress, Registration,
 };
 use millrace_replication::quorum::Index;
-use millrace_runtime::{Class, Kind, Start, Task, sleep, spawn};
+use millrace_runtime::{Class, Kind, StartOptions, Task, sleep, spawn};
 use millrace_testkit::certificates::CertificateAuthority;
 use millrace_wire::{
     MessageReader, PeerName, QuorumOpen, QuorumReader, Request, Response, StreamKind, WireError,
@@ -51,7 +51,7 @@ fn identity(ca: &CertificateAuthority, broker: BrokerId) -> PeerIdentity {
     let paths = PeerFiles {
         certificate: &files.certificate,
         key: &files.key,
-        authority: &files.authority,
+        ca: &files.authority,
     };
     PeerIdentity::from_files(paths, name(broker)).unwrap()
 }
@@ -61,7 +61,7 @@ where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
 {
-    let options = Start {
+    let options = StartOptions {
         name: "shard".to_owned(),
         core: None,
         kind: Kind::Uring,
@@ -297,7 +297,7 @@ fn a_connection_reaches_the_requested_shard() {
         let existing = peers.connection(TWO, FIRST).await.unwrap();
         let unknown = peers.connection(TWO, ShardId(2)).await;
         assert!(matches!(unknown, Err(PeerError::NoSuchShard { .. })));
-        peers.learn(&image(TWO, remote.addr, 3));
+        peers.apply_image(&image(TWO, remote.addr, 3));
         for shard in [ShardId(2), ShardId(1)] {
             peers.connection(TWO, shard).await.unwrap();
         }
@@ -306,7 +306,7 @@ fn a_connection_reaches_the_requested_shard() {
         shards.sort_unstable();
         assert_eq!(shards, [0, 1, 2]);
         // The broker has left the cluster, so its connections are closed.
-        peers.learn(&Cluster::default());
+        peers.apply_image(&Cluster::default());
         assert_eq!(existing.closed().await, ConnectionError::LocallyClosed);
     });
 }
@@ -318,10 +318,10 @@ fn an_outdated_shard_count_does_not_misroute_connections() {
         for (before, now) in [(1, 2), (1, 7), (2, 3), (4, 8), (5, 3), (8, 5), (2, 1)] {
             let remote = StubBroker::start(&identity(&ca, TWO), now, 0);
             let peers = peers(&ca, &[]);
-            peers.learn(&image(TWO, remote.addr, before));
+            peers.apply_image(&image(TWO, remote.addr, before));
             for shard in 0..now {
                 if shard == before {
-                    peers.learn(&image(TWO, remote.addr, now));
+                    peers.apply_image(&image(TWO, remote.addr, now));
                     peers.add_addresses(&[PeerAddress {
                         broker: TWO,
                         host: remote.addr.ip().to_string(),
@@ -393,7 +393,7 @@ fn a_stream_that_was_rejected_is_opened_again() {
 struct RunningBroker {
     addr: SocketAddr,
     messages: flume::Receiver<(BrokerId, Bytes)>,
-    end: flume::Sender<()>,
+    stop_sender: flume::Sender<()>,
     thread: std::thread::JoinHandle<()>,
 }
 
@@ -416,13 +416,13 @@ impl RunningBroker {
         Self {
             addr,
             messages,
-            end,
+            stop_sender: end,
             thread,
         }
     }
 
-    fn end(self) {
-        self.end.send(()).unwrap();
+    fn stop(self) {
+        self.stop_sender.send(()).unwrap();
         self.thread.join().unwrap();
     }
 }
@@ -439,7 +439,7 @@ fn a_restarted_broker_is_reconnected() {
         controllers.send(TWO, Bytes::from_static(b"before"));
         assert_eq!(running.messages.recv_async().await.unwrap().1, "before");
         let connection = peers.connection(TWO, FIRST).await.unwrap();
-        running.end();
+        running.stop();
         connection.closed().await;
         let rejection = controllers
             .call(TWO, Bytes::from_static(b"x"))
@@ -470,7 +470,7 @@ fn a_restarted_broker_is_reconnected() {
                 .await
                 .is_ok()
         );
-        running.end();
+        running.stop();
     });
 }
 
@@ -496,11 +496,11 @@ fn an_unresponsive_peer_is_disconnected() {
         freeze.send(()).unwrap();
         assert_eq!(connection.closed().await, ConnectionError::TimedOut);
         let error = peers.connection(TWO, FIRST).await.unwrap_err();
-        let is_silence = matches!(
+        let is_unresponsive = matches!(
             error,
             PeerError::TimedOut { .. } | PeerError::Unreachable { .. }
         );
-        assert!(is_silence, "{error}");
+        assert!(is_unresponsive, "{error}");
         thaw.send(()).unwrap();
     });
     silent.join().unwrap();

@@ -53,7 +53,7 @@ async fn peer(rig: &Rig, ca: &CertificateAuthority, peer: PeerName) -> Raw {
     let files = PeerFiles {
         certificate: &files.certificate,
         key: &files.key,
-        authority: &files.authority,
+        ca: &files.authority,
     };
     let identity = PeerIdentity::from_files(files, peer).unwrap();
     Raw::connect_as_peer(rig.addr(), &identity, name(ONE, CLUSTER)).await
@@ -122,7 +122,7 @@ async fn call(raw: &Raw, request: &InterBrokerRequest) -> Response {
 }
 
 /// Connects as broker 2, and waits until broker 1 has joined its cluster.
-async fn peer_of_joined(rig: &Rig, ca: &CertificateAuthority) -> Raw {
+async fn connect_after_join(rig: &Rig, ca: &CertificateAuthority) -> Raw {
     let raw = peer(rig, ca, name(TWO, CLUSTER)).await;
     let metadata = Request::Metadata { topics: None };
     let joined = async {
@@ -137,7 +137,7 @@ async fn peer_of_joined(rig: &Rig, ca: &CertificateAuthority) -> Raw {
 }
 
 /// Asserts that a caller that is not an authenticated peer cannot use inter-broker streams.
-async fn assert_is_no_peer(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
+async fn assert_peer_access_denied(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
     const REJECTED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
     let open = quorum_open(broker, cluster);
     assert_eq!(rejection(raw, StreamKind::Quorum, &open).await, REJECTED);
@@ -167,7 +167,7 @@ async fn assert_is_no_peer(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
 async fn a_standalone_broker_has_no_peers() {
     let rig = Rig::start();
     let raw = Raw::connect(rig.addr(), 0, 2).await;
-    assert_is_no_peer(&raw, TWO, CLUSTER).await;
+    assert_peer_access_denied(&raw, TWO, CLUSTER).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -175,9 +175,9 @@ async fn an_unauthenticated_peer_is_not_treated_as_a_broker() {
     let ca = CertificateAuthority::new("ours");
     let rig = member(&ca);
     let no_certificate = Raw::connect(rig.addr(), 0, 2).await;
-    assert_is_no_peer(&no_certificate, TWO, CLUSTER).await;
+    assert_peer_access_denied(&no_certificate, TWO, CLUSTER).await;
     let other_cluster = peer(&rig, &ca, name(TWO, OTHER_CLUSTER)).await;
-    assert_is_no_peer(&other_cluster, TWO, CLUSTER).await;
+    assert_peer_access_denied(&other_cluster, TWO, CLUSTER).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -233,7 +233,7 @@ async fn invalid_peer_messages_do_no_harm() {
 async fn both_forms_of_an_inter_broker_request_have_the_same_response() {
     let ca = CertificateAuthority::new("ours");
     let rig = member(&ca);
-    let two = peer_of_joined(&rig, &ca).await;
+    let two = connect_after_join(&rig, &ca).await;
     for (current, legacy) in inter_broker_requests() {
         let response = call(&two, &current).await;
         assert!(
@@ -258,7 +258,7 @@ async fn a_malformed_inter_broker_request_is_rejected() {
     const INVALID: ErrorCode = ErrorCode::InvalidRequest;
     let ca = CertificateAuthority::new("ours");
     let rig = member(&ca);
-    let two = peer_of_joined(&rig, &ca).await;
+    let two = connect_after_join(&rig, &ca).await;
     for (valid, _) in inter_broker_requests() {
         let truncated = &valid.body[..valid.body.len() - 1];
         for body in ["", truncated, r#"["g","Unknown"]"#] {

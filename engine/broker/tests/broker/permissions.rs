@@ -20,7 +20,7 @@ use millrace_wire::{
     TransactionRequest, TransactionalCommit, TransactionalProduceOpen,
 };
 
-use crate::logins::{connect_as, stored};
+use crate::logins::{connect_as, stored_passwords};
 use crate::raw::Raw;
 use crate::rig::Rig;
 
@@ -45,9 +45,9 @@ enum SampleRequest {
 /// A request and the required permissions that apply to it.
 struct Sample {
     request: SampleRequest,
-    when: &'static [Condition],
+    conditions: &'static [Condition],
     /// Text that may appear in the response only if the client is authorized.
-    shown: &'static str,
+    protected_text: &'static str,
     topic: &'static str,
 }
 
@@ -55,28 +55,25 @@ impl Sample {
     fn new(request: SampleRequest) -> Self {
         Self {
             request,
-            when: &[],
-            shown: "",
+            conditions: &[],
+            protected_text: "",
             topic: "t",
         }
     }
 
     fn with_conditions(self, conditions: &'static [Condition]) -> Self {
-        Self {
-            when: conditions,
-            ..self
-        }
+        Self { conditions, ..self }
     }
 
     fn with_protected_text(self, protected_text: &'static str) -> Self {
         Self {
-            shown: protected_text,
+            protected_text,
             ..self
         }
     }
 
-    fn rule(&self, right: RequiredPermission) -> AccessRule {
-        let (ResourceScope::Named(kind) | ResourceScope::Any(kind)) = right.on;
+    fn rule(&self, permission: RequiredPermission) -> AccessRule {
+        let (ResourceScope::Named(kind) | ResourceScope::Any(kind)) = permission.resource;
         let name = match kind {
             ResourceType::Topic => self.topic,
             ResourceType::Cluster => Acl::CLUSTER,
@@ -95,7 +92,7 @@ impl Sample {
             pattern: 3,
             principal: PRINCIPAL.to_owned(),
             host: "*".to_owned(),
-            operation: right.operation.number(),
+            operation: permission.operation.number(),
             permission: 3,
         }
     }
@@ -237,10 +234,10 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 pattern: Some("t".to_owned()),
                 ..heartbeat.clone()
             };
-            let beat = |heartbeat| group(GroupRequest::Heartbeat(heartbeat));
+            let heartbeat_sample = |heartbeat| group(GroupRequest::Heartbeat(heartbeat));
             vec![
-                beat(heartbeat).with_conditions(&[Condition::NamesTopics]),
-                beat(by_pattern)
+                heartbeat_sample(heartbeat).with_conditions(&[Condition::NamesTopics]),
+                heartbeat_sample(by_pattern)
                     .with_conditions(&[Condition::FindsTopics])
                     .with_protected_text("topic: \"t\""),
             ]
@@ -427,7 +424,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 }),
                 access(AccessAsk::ChangePassword {
                     name: name(),
-                    passwords: stored("eve"),
+                    passwords: stored_passwords("eve"),
                 }),
                 access(AccessAsk::DeleteUser { name: name() }),
                 access(AccessAsk::ExchangeRules {
@@ -568,14 +565,14 @@ impl Fixture {
             Requirement::Needs(needs) => needs,
         };
         let applies =
-            |need: &&Need| need.when == Condition::Always || sample.when.contains(&need.when);
+            |need: &&Need| need.when == Condition::Always || sample.conditions.contains(&need.when);
         let needs: Vec<&Need> = needs.iter().filter(applies).collect();
         assert!(!needs.is_empty(), "{api:?} requires a permission");
         self.allow(Vec::new()).await;
         let text = self.call(sample).await;
-        let is_left_out = |need: &&Need| need.rejection == DenialMode::LeftOut;
-        let is_rejected = match needs.iter().all(is_left_out) {
-            true => rejections(&text).is_empty() && !text.contains(sample.shown),
+        let is_omitted = |need: &&Need| need.denial == DenialMode::Omitted;
+        let is_rejected = match needs.iter().all(is_omitted) {
+            true => rejections(&text).is_empty() && !text.contains(sample.protected_text),
             false => !rejections(&text).is_empty(),
         };
         if !is_rejected {
@@ -588,11 +585,13 @@ impl Fixture {
             let rules: Vec<_> = others.map(|(_, need)| first(need)).collect();
             self.allow(rules).await;
             let text = self.call(sample).await;
-            let is_reported = match missing.rejection {
+            let is_reported = match missing.denial {
                 DenialMode::Each(code) | DenialMode::Whole(code) | DenialMode::Part(code) => {
                     rejections(&text).contains(&code)
                 }
-                DenialMode::LeftOut => rejections(&text).is_empty() && !text.contains(sample.shown),
+                DenialMode::Omitted => {
+                    rejections(&text).is_empty() && !text.contains(sample.protected_text)
+                }
             };
             // A permission that another one implies cannot be missing.
             let is_implied = implies(&needs, at);
@@ -605,11 +604,11 @@ impl Fixture {
         for alternative in 0..max.unwrap_or(0) {
             let log = self.prepare().await;
             let sample = &samples(api, log)[at];
-            let right = |need: &&Need| need.any_of[alternative.min(need.any_of.len() - 1)];
-            let rules = needs.iter().map(|need| sample.rule(right(need)));
+            let permission = |need: &&Need| need.any_of[alternative.min(need.any_of.len() - 1)];
+            let rules = needs.iter().map(|need| sample.rule(permission(need)));
             self.allow(rules.collect()).await;
             let text = self.call(sample).await;
-            if !rejections(&text).is_empty() || !text.contains(sample.shown) {
+            if !rejections(&text).is_empty() || !text.contains(sample.protected_text) {
                 self.violations
                     .push(format!("{api:?} with {alternative}: {text}"));
             }
@@ -647,7 +646,7 @@ fn implies(needs: &[&Need], at: usize) -> bool {
     others.any(|(_, need)| {
         let other = need.any_of[0];
         let implies = [O::Read, O::Write, O::Delete, O::Alter].contains(&other.operation);
-        other == required || other.on == required.on && is_describe && implies
+        other == required || other.resource == required.resource && is_describe && implies
     })
 }
 
@@ -668,7 +667,9 @@ fn without_sample(api: NativeApi, samples: &[Sample]) -> Vec<Condition> {
     };
     let kinds = needs.iter().map(|need| need.when);
     let has_sample = |condition: &Condition| {
-        let is_covered = samples.iter().any(|sample| sample.when.contains(condition));
+        let is_covered = samples
+            .iter()
+            .any(|sample| sample.conditions.contains(condition));
         is_covered || *condition == Condition::Always
     };
     kinds.filter(|condition| !has_sample(condition)).collect()
@@ -679,42 +680,46 @@ async fn start() -> (Rig, Fixture) {
     let (rig, mut config) = crate::admission::start(|_| {});
     let local = rig.client().await;
     local
-        .create_user("admin", stored("admin"), false)
+        .create_user("admin", stored_passwords("admin"), false)
         .await
         .unwrap();
     config.security = Security::Optional;
     rig.broker().reconfigure(&config);
-    let cast = Fixture {
+    let fixture = Fixture {
         admin: connect_as(&rig, "admin").await,
         unprivileged: Raw::connect(rig.addr(), 0, 2).await,
         violations: Vec::new(),
     };
-    (rig, cast)
+    (rig, fixture)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_request_requires_exactly_the_permissions_in_the_table() {
-    let (_rig, mut cast) = start().await;
+    let (_rig, mut fixture) = start().await;
     for api in NATIVE_APIS {
-        let log = cast.prepare().await;
+        let log = fixture.prepare().await;
         if *api == NativeApi::ConsumeQueue {
-            crate::queues::create_group(&cast.admin, "q", "t").await;
+            crate::queues::create_group(&fixture.admin, "q", "t").await;
         }
         let samples = samples(*api, log);
         assert!(!samples.is_empty(), "{api:?} has a sample request");
         let missing = without_sample(*api, &samples);
         assert!(missing.is_empty(), "{api:?}: {missing:?}");
         for at in 0..samples.len() {
-            cast.check(*api, at).await;
+            fixture.check(*api, at).await;
         }
     }
-    assert!(cast.violations.is_empty(), "{}", cast.violations.join("\n"));
+    assert!(
+        fixture.violations.is_empty(),
+        "{}",
+        fixture.violations.join("\n")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revoked_permission_does_not_apply_to_a_partly_received_request() {
-    let (_rig, cast) = start().await;
-    let log = cast.prepare().await;
+    let (_rig, fixture) = start().await;
+    let log = fixture.prepare().await;
     let create = &samples(NativeApi::CreateTopic, log)[0];
     let SampleRequest::Request(request) = &create.request else {
         panic!("topics are created by request");
@@ -722,14 +727,17 @@ async fn a_revoked_permission_does_not_apply_to_a_partly_received_request() {
     let Requirement::Needs([need]) = required_native_permissions(NativeApi::CreateTopic) else {
         panic!("CreateTopic requires one permission");
     };
-    let rules = need.any_of.iter().map(|right| create.rule(*right));
-    cast.allow(rules.collect()).await;
+    let rules = need
+        .any_of
+        .iter()
+        .map(|permission| create.rule(*permission));
+    fixture.allow(rules.collect()).await;
     let bytes = millrace_wire::encode(StreamKind::Control, request).unwrap();
     let (prefix, rest) = bytes.split_at(bytes.len() / 2);
-    let mut stream = cast.unprivileged.open_with(prefix).await;
+    let mut stream = fixture.unprivileged.open_with(prefix).await;
     // A response to a later request shows that the broker has seen the earlier ones.
-    cast.unprivileged.request(&Request::InitProducerId).await;
-    cast.allow(Vec::new()).await;
+    fixture.unprivileged.request(&Request::InitProducerId).await;
+    fixture.allow(Vec::new()).await;
     stream.send.write_all(rest).await.unwrap();
     let rejection = stream.rejection().await;
     assert_eq!(rejection, ErrorCode::TopicAuthorizationFailed);

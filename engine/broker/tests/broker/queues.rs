@@ -17,17 +17,23 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Creates a share group that starts at the beginning of a topic and has a dead-letter topic.
 pub(crate) async fn create_group(client: &Client, group: &str, topic: &str) {
-    let dead = format!("dlq.{topic}");
+    let dead_letter_topic = format!("dlq.{topic}");
     client
         .create_topic(
-            &dead,
+            &dead_letter_topic,
             Some(1),
             &[("errors.deadletterqueue.group.enable", "true")],
         )
         .await
         .unwrap();
     client
-        .alter_queue(group, &[("errors.deadletterqueue.topic.name", Some(&dead))])
+        .alter_queue(
+            group,
+            &[(
+                "errors.deadletterqueue.topic.name",
+                Some(&dead_letter_topic),
+            )],
+        )
         .await
         .unwrap();
     client

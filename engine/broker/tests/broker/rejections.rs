@@ -211,8 +211,8 @@ async fn a_broken_header_ends_the_stream() {
     let mut oversized = frame(log, &["a"], None).to_vec();
     oversized[8..12].copy_from_slice(&u32::MAX.to_le_bytes());
     let garbage = vec![0xAA; 500];
-    let of_another_log = frame(other, &["a"], None).to_vec();
-    for bytes in [flipped, oversized, garbage, of_another_log] {
+    let foreign_frame = frame(other, &["a"], None).to_vec();
+    for bytes in [flipped, oversized, garbage, foreign_frame] {
         let (mut stream, _) = raw.produce(log, Acks::All).await;
         stream.send.write_all(&bytes).await.unwrap();
         assert_eq!(reset_of(stream).await, ErrorCode::CorruptMessage);

@@ -15,7 +15,7 @@ use millrace_security::Principal;
 use millrace_security::sasl::Mechanism;
 
 use crate::client::{FETCH, Kafka, batch, fetch_request, fetched, records};
-use crate::logins::{connect, connect_as, deletion_of, password_of, set_password, take_password};
+use crate::logins::{connect, connect_as, delete_password, deletion_of, password_of, set_password};
 use crate::rig::Rig;
 
 pub(crate) fn listener(name: &str, protocol: ListenerProtocol) -> KafkaListener {
@@ -190,7 +190,7 @@ fn a_jaas_super_user_manages_users_and_acls() {
     assert_eq!(alice.topic("t").error_code, denied);
     let (code, _) = create_acl(&mut admin, "alice", Permission::Allow);
     assert_eq!((code, alice.topic("t").error_code), (ErrorCode::None, 0));
-    assert_eq!(take_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(delete_password(&mut admin, "alice"), ErrorCode::None);
     assert!(alice.is_closed());
     assert!(!is_served(&mut connect_to(&rig, "STORED")));
 }

@@ -18,7 +18,7 @@ async fn start() -> (Rig, Client, Kafka) {
     (rig, client, kafka)
 }
 
-fn created_by_kafka(kafka: &mut Kafka, name: &str, settings: &[(&str, &str)]) -> ErrorCode {
+fn create_over_kafka(kafka: &mut Kafka, name: &str, settings: &[(&str, &str)]) -> ErrorCode {
     let configs = settings.iter().map(|(name, value)| CreatableTopicConfig {
         name: (*name).to_owned(),
         value: Some((*value).to_owned()),
@@ -40,7 +40,7 @@ fn created_by_kafka(kafka: &mut Kafka, name: &str, settings: &[(&str, &str)]) ->
     }
 }
 
-fn deleted_by_kafka(kafka: &mut Kafka, name: &str) -> ErrorCode {
+fn delete_over_kafka(kafka: &mut Kafka, name: &str) -> ErrorCode {
     let request = DeleteTopicsRequest {
         topics: vec![DeleteTopicState {
             name: Some(name.to_owned()),
@@ -73,7 +73,11 @@ async fn topic_errors_match_in_both_protocols() {
             ErrorCode::InvalidTopicException,
         ),
     ] {
-        assert_eq!(created_by_kafka(&mut kafka, name, settings), code, "{name}");
+        assert_eq!(
+            create_over_kafka(&mut kafka, name, settings),
+            code,
+            "{name}"
+        );
         let rejected = client.create_topic(name, None, settings).await;
         assert_eq!(rejected.unwrap_err().code(), code, "{name}");
     }
@@ -81,11 +85,11 @@ async fn topic_errors_match_in_both_protocols() {
         ("none", ErrorCode::UnknownTopicOrPartition),
         ("__consumer_offsets", ErrorCode::InvalidTopicException),
     ] {
-        assert_eq!(deleted_by_kafka(&mut kafka, name), code, "{name}");
+        assert_eq!(delete_over_kafka(&mut kafka, name), code, "{name}");
         let rejected = client.delete_topic(name).await;
         assert_eq!(rejected.unwrap_err().code(), code, "{name}");
     }
-    assert_eq!(deleted_by_kafka(&mut kafka, "taken"), ErrorCode::None);
+    assert_eq!(delete_over_kafka(&mut kafka, "taken"), ErrorCode::None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -20,7 +20,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::admission::{jaas_listener, listener};
 use crate::client::Kafka;
-use crate::logins::{connect, connect_as, password_of, set_password, take_password};
+use crate::logins::{connect, connect_as, delete_password, password_of, set_password};
 use crate::rig::Rig;
 
 /// A broker that trusts a CA for client certificates. `CN=operator` is a super user.
@@ -72,13 +72,17 @@ impl Fixture {
         let relay = TcpListener::bind("127.0.0.1:0").unwrap();
         let kafka = Kafka::connect(relay.local_addr().unwrap());
         let (client, _) = relay.accept().unwrap();
-        std::thread::spawn(move || encrypt(client, broker, config));
+        std::thread::spawn(move || relay_over_tls(client, broker, config));
         kafka
     }
 }
 
 /// Relays requests and responses, one at a time, until either side closes.
-fn encrypt(mut client: TcpStream, broker: SocketAddr, config: ClientConfig) -> io::Result<()> {
+fn relay_over_tls(
+    mut client: TcpStream,
+    broker: SocketAddr,
+    config: ClientConfig,
+) -> io::Result<()> {
     let name = ServerName::try_from("localhost").unwrap();
     let tls = ClientConnection::new(Arc::new(config), name).unwrap();
     let mut broker = StreamOwned::new(tls, TcpStream::connect(broker)?);
@@ -136,7 +140,7 @@ fn a_super_user_with_a_certificate_creates_the_first_user_and_deletes_the_last()
     assert_eq!(set_password(&mut operator, "billing"), ErrorCode::None);
     let code = connect_as(&fixture.rig, "billing").topic("t").error_code;
     assert_eq!(code, ErrorCode::TopicAuthorizationFailed as i16);
-    assert_eq!(take_password(&mut operator, "billing"), ErrorCode::None);
+    assert_eq!(delete_password(&mut operator, "billing"), ErrorCode::None);
     assert!(is_rejected(connect(&fixture.rig)));
 }
 
@@ -145,7 +149,7 @@ fn the_last_user_of_a_secured_cluster_cannot_be_deleted() {
     let fixture = Fixture::start(|_| {});
     let mut operator = fixture.connect("KAFKA", "operator");
     assert_eq!(set_password(&mut operator, "billing"), ErrorCode::None);
-    let code = take_password(&mut operator, "billing");
+    let code = delete_password(&mut operator, "billing");
     assert_eq!(code, ErrorCode::InvalidRequest);
     assert!(is_rejected(connect(&fixture.rig)));
 }

@@ -19,7 +19,11 @@ const SUBTRACT: i8 = 3;
 const DOUBLE: i8 = 6;
 const LIST: i8 = 7;
 
-fn described(kafka: &mut Kafka, topic: &str, setting: &str) -> DescribeConfigsResourceResult {
+fn describe_setting(
+    kafka: &mut Kafka,
+    topic: &str,
+    setting: &str,
+) -> DescribeConfigsResourceResult {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: TOPIC,
@@ -64,7 +68,7 @@ fn cleanup_policy_is_a_list_with_a_broker_default() {
     let rig = Rig::start_with(|config| config.log_cleaner_ratio = "0.25".to_owned());
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
-    let ratio = described(&mut kafka, "t", "min.cleanable.dirty.ratio");
+    let ratio = describe_setting(&mut kafka, "t", "min.cleanable.dirty.ratio");
     assert_eq!(
         (ratio.value.as_deref(), ratio.config_type),
         (Some("0.25"), DOUBLE)
@@ -78,7 +82,7 @@ fn cleanup_policy_is_a_list_with_a_broker_default() {
     ] {
         let code = alter(&mut kafka, &[(policy, operation, value)]);
         assert_eq!(code, ErrorCode::None);
-        let described = described(&mut kafka, "t", policy);
+        let described = describe_setting(&mut kafka, "t", policy);
         assert_eq!(described.value.as_deref(), Some(expected));
         assert_eq!(described.config_type, LIST);
         let synonyms = described.synonyms.iter().map(|synonym| &synonym.name[..]);
@@ -115,7 +119,7 @@ fn the_internal_topic_is_not_compacted_under_any_default() {
     };
     kafka.call(4, coordinator);
     for (topic, policy) in [("t", "compact"), ("__consumer_offsets", "delete")] {
-        let described = described(&mut kafka, topic, "cleanup.policy");
+        let described = describe_setting(&mut kafka, topic, "cleanup.policy");
         assert_eq!(described.value.as_deref(), Some(policy), "{topic}");
     }
 }

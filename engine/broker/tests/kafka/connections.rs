@@ -32,14 +32,14 @@ fn max_connections(requested: usize) -> usize {
 #[test]
 fn a_thousand_idle_connections_do_not_affect_other_clients() {
     let rig = Rig::start();
-    let silent: Vec<Kafka> = (0..max_connections(1_000)).map(|_| connect(&rig)).collect();
-    assert!(!silent.is_empty());
+    let idle: Vec<Kafka> = (0..max_connections(1_000)).map(|_| connect(&rig)).collect();
+    assert!(!idle.is_empty());
     let mut kafka = connect(&rig);
     kafka.topic("t");
     for number in 0..50 {
         assert_eq!(kafka.produce("t", 0, batch(&["x"])), number);
     }
-    drop(silent);
+    drop(idle);
     assert_eq!(kafka.produce("t", 0, batch(&["x"])), 50);
 }
 

@@ -11,7 +11,7 @@ use ring::{digest, hmac, pbkdf2};
 
 use crate::client::{Kafka, batch, produce_request, single_result};
 use crate::listeners::cluster::start_three;
-use crate::logins::{connect, connect_as, set_password, take_password};
+use crate::logins::{connect, connect_as, delete_password, set_password};
 use crate::quotas::set_quota;
 use crate::rig::Rig;
 
@@ -180,36 +180,41 @@ fn tokens_need_a_login_and_a_key() {
 #[test]
 fn a_token_has_the_permissions_of_its_owner_and_survives_a_restart() {
     let mut rig = Rig::start_with(enable_tokens);
-    let [of_admin, of_alice, _] =
+    let [admin_token, alice_token, _] =
         users(&rig).map(|mut user| create(&mut user, creation(None, &[])).unwrap());
     let key = hmac::Key::new(hmac::HMAC_SHA512, KEY.as_bytes());
-    hmac::verify(&key, of_admin.token_id.as_bytes(), of_admin.hmac.expose()).unwrap();
+    hmac::verify(
+        &key,
+        admin_token.token_id.as_bytes(),
+        admin_token.hmac.expose(),
+    )
+    .unwrap();
     rig.shut_down();
     rig.restart();
-    let mut admin = log_in(&rig, &of_admin).unwrap();
+    let mut admin = log_in(&rig, &admin_token).unwrap();
     admin.topic("t");
     assert_eq!(admin.produce("t", 0, batch(&["a"])), 0);
     assert_all_rejected(
         &mut admin,
-        &of_admin,
+        &admin_token,
         ErrorCode::DelegationTokenRequestNotAllowed,
     );
     // With two shards, at least one of three logins uses a cached credential.
     for _ in 0..3 {
         let request = produce_request(-1, "t", [(0, Some(batch(&["b"])))]);
-        let rejected = single_result(log_in(&rig, &of_alice).unwrap().call(9, request));
+        let rejected = single_result(log_in(&rig, &alice_token).unwrap().call(9, request));
         assert_eq!(
             rejected.error_code,
             ErrorCode::TopicAuthorizationFailed as i16
         );
     }
-    assert!(scram(&rig, &of_admin, "").is_none());
+    assert!(scram(&rig, &admin_token, "").is_none());
     assert!(
         log_in(
             &rig,
             &Token {
-                hmac: of_alice.hmac,
-                ..of_admin
+                hmac: alice_token.hmac,
+                ..admin_token
             }
         )
         .is_none()
@@ -300,7 +305,7 @@ fn removing_the_token_its_owner_or_the_key_revokes_it() {
         assert!(expire(alice, token, -1).is_ok())
     });
     check(new(bob), &mut |_| {
-        assert_eq!(take_password(admin, "bob"), ErrorCode::None)
+        assert_eq!(delete_password(admin, "bob"), ErrorCode::None)
     });
     let next = Config {
         delegation_key: DelegationKey::new("another key"),

@@ -27,9 +27,9 @@ const CLUSTER_SOURCE: i8 = 3;
 const DEFAULT_SOURCE: i8 = 5;
 const GROUP_SOURCE: i8 = 8;
 
-type Described = BTreeMap<String, DescribeConfigsResourceResult>;
+type SettingsByName = BTreeMap<String, DescribeConfigsResourceResult>;
 
-fn described(kafka: &mut Kafka, (kind, name): (i8, &str)) -> Described {
+fn describe_settings(kafka: &mut Kafka, (kind, name): (i8, &str)) -> SettingsByName {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: kind,
@@ -110,7 +110,7 @@ fn broker_settings_apply_immediately_and_survive_a_restart() {
         ErrorCode::None
     );
     for round in 0..2 {
-        let broker = &described(&mut kafka, own)[name];
+        let broker = &describe_settings(&mut kafka, own)[name];
         assert_eq!(
             broker.value.as_deref(),
             Some("123456789"),
@@ -121,7 +121,7 @@ fn broker_settings_apply_immediately_and_survive_a_restart() {
             [BROKER_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE]
         );
         assert!(!broker.read_only && broker.documentation.is_some());
-        let topic = &described(&mut kafka, (TOPIC, "t"))["retention.ms"];
+        let topic = &describe_settings(&mut kafka, (TOPIC, "t"))["retention.ms"];
         assert_eq!(topic.value.as_deref(), Some("123456789"));
         assert_eq!(topic.config_source, BROKER_SOURCE);
         rig.shut_down();
@@ -129,14 +129,14 @@ fn broker_settings_apply_immediately_and_survive_a_restart() {
         kafka = Kafka::connect(rig.broker().kafka().unwrap());
     }
     assert_eq!(alter(&mut kafka, own, name, None), ErrorCode::None);
-    let defaults = described(&mut kafka, cluster);
+    let defaults = describe_settings(&mut kafka, cluster);
     assert_eq!(defaults.keys().collect::<Vec<_>>(), [name]);
-    let topic = &described(&mut kafka, (TOPIC, "t"))["retention.ms"];
+    let topic = &describe_settings(&mut kafka, (TOPIC, "t"))["retention.ms"];
     assert_eq!(topic.value.as_deref(), Some("172800000"));
     assert_eq!(topic.config_source, CLUSTER_SOURCE);
     let own_value = alter(&mut kafka, (TOPIC, "t"), "retention.ms", Some("5"));
     assert_eq!(own_value, ErrorCode::None);
-    let topic = &described(&mut kafka, (TOPIC, "t"))["retention.ms"];
+    let topic = &describe_settings(&mut kafka, (TOPIC, "t"))["retention.ms"];
     assert_eq!(
         sources(topic),
         [TOPIC_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE]
@@ -255,14 +255,14 @@ fn groups_have_settings_before_they_have_members() {
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     let (group, name) = ((GROUP, "readers"), "consumer.session.timeout.ms");
     assert_eq!(
-        described(&mut kafka, group)[name].config_source,
+        describe_settings(&mut kafka, group)[name].config_source,
         DEFAULT_SOURCE
     );
     assert_eq!(
         alter(&mut kafka, group, name, Some("50000")),
         ErrorCode::None
     );
-    let setting = &described(&mut kafka, group)[name];
+    let setting = &describe_settings(&mut kafka, group)[name];
     assert_eq!(setting.value.as_deref(), Some("50000"));
     assert_eq!(sources(setting), [GROUP_SOURCE, DEFAULT_SOURCE]);
     let request = ListConfigResourcesRequest {
@@ -328,7 +328,7 @@ fn every_setting_is_described_with_its_type_and_documentation() {
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
     let (int, long, list, double) = (3, 5, 7, 6);
-    let topic = described(&mut kafka, (TOPIC, "t"));
+    let topic = describe_settings(&mut kafka, (TOPIC, "t"));
     for (name, kind) in [
         ("max.message.bytes", int),
         ("retention.ms", long),
@@ -338,7 +338,7 @@ fn every_setting_is_described_with_its_type_and_documentation() {
     ] {
         assert_eq!(topic[name].config_type, kind, "{name}");
     }
-    let broker = described(&mut kafka, (BROKER, "0"));
+    let broker = describe_settings(&mut kafka, (BROKER, "0"));
     assert!(broker.len() > 350);
     for setting in topic.values().chain(broker.values()) {
         assert!(

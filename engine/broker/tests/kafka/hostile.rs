@@ -71,7 +71,7 @@ fn an_invalid_frame_closes_only_its_connection() {
             [&(17_i32 << 20).to_be_bytes()[..], &[0, 3, 0, 12]].concat(),
         ),
         (
-            "a member that says too much",
+            "oversized member metadata",
             [&(3_i32 << 20).to_be_bytes()[..], &[0, 11, 0, 9]].concat(),
         ),
     ];

@@ -13,7 +13,7 @@ fn connect(rig: &Rig) -> Kafka {
     Kafka::connect(rig.broker().kafka().unwrap())
 }
 
-fn listed(kafka: &mut Kafka) -> usize {
+fn topic_count(kafka: &mut Kafka) -> usize {
     let request = MetadataRequest {
         topics: None,
         ..MetadataRequest::default()
@@ -47,7 +47,7 @@ async fn more_topics_than_fit_a_native_message_are_created_listed_and_deleted() 
     rig.shut_down();
     rig.restart();
     let mut kafka = connect(&rig);
-    assert_eq!(listed(&mut kafka), names.len());
+    assert_eq!(topic_count(&mut kafka), names.len());
     let native = rig.client().await.metadata(None).await.unwrap();
     assert!(native.topics.iter().map(|it| &it.name).eq(&names));
     for names in names.chunks(1_000) {
@@ -57,7 +57,7 @@ async fn more_topics_than_fit_a_native_message_are_created_listed_and_deleted() 
         };
         kafka.call(4, request);
     }
-    assert_eq!(listed(&mut kafka), 0);
+    assert_eq!(topic_count(&mut kafka), 0);
     // The one log was not opened after the restart.
     let logs = rig.data_dir().join("logs");
     for _ in 0..3_000 {

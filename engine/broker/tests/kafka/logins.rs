@@ -53,7 +53,7 @@ pub(crate) fn set_password(kafka: &mut Kafka, user: &str) -> ErrorCode {
     alter(kafka, request)
 }
 
-pub(crate) fn take_password(kafka: &mut Kafka, user: &str) -> ErrorCode {
+pub(crate) fn delete_password(kafka: &mut Kafka, user: &str) -> ErrorCode {
     alter(kafka, deletion_of(user))
 }
 
@@ -115,7 +115,7 @@ fn the_first_user_enables_authentication_and_can_log_in() {
     );
     // Deleting this user would give all clients full access again.
     assert_eq!(
-        take_password(&mut admin, "admin"),
+        delete_password(&mut admin, "admin"),
         ErrorCode::InvalidRequest
     );
 }
@@ -194,7 +194,7 @@ fn a_deleted_user_loses_its_connections_and_moved_connections_keep_their_user() 
     }
     assert!(metric(&rig, "millrace_kafka_connections_moved") > 0);
     let mut alice = connect_as(&rig, "alice");
-    assert_eq!(take_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(delete_password(&mut admin, "alice"), ErrorCode::None);
     assert!(alice.is_closed());
 }
 
@@ -254,13 +254,16 @@ fn rules_apply_to_anonymous_clients_when_logins_are_optional() {
         assert_eq!(created.results[0].error_code, 0, "{created:?}");
     };
     allow("User:alice");
-    let written = |kafka: &mut Kafka| {
+    let produce_code = |kafka: &mut Kafka| {
         let request = produce_request(-1, "t", [(0, Some(batch(&["x"])))]);
         ErrorCode::from_i16(single_result(kafka.call(9, request)).error_code)
     };
     let rejected = ErrorCode::TopicAuthorizationFailed;
-    assert_eq!(written(&mut connect(&rig)), rejected);
-    assert_eq!(written(&mut connect_as(&rig, "alice")), ErrorCode::None);
+    assert_eq!(produce_code(&mut connect(&rig)), rejected);
+    assert_eq!(
+        produce_code(&mut connect_as(&rig, "alice")),
+        ErrorCode::None
+    );
     allow("User:ANONYMOUS");
-    assert_eq!(written(&mut connect(&rig)), ErrorCode::None);
+    assert_eq!(produce_code(&mut connect(&rig)), ErrorCode::None);
 }

@@ -22,10 +22,10 @@ async fn records_of_both_protocols_share_one_log() {
     for partition in 0..2 {
         let data = kafka.fetch("t", i32::try_from(partition).unwrap(), 0);
         let by_kafka = records(&data);
-        let of_partition = read.iter().filter(|record| record.partition.0 == partition);
-        let of_partition: Vec<_> = of_partition.cloned().collect();
-        let by_native = of_partition.iter().map(|record| record.offset.0);
-        let by_native: Vec<_> = by_native.zip(texts(&of_partition)).collect();
+        let partition_records = read.iter().filter(|record| record.partition.0 == partition);
+        let partition_records: Vec<_> = partition_records.cloned().collect();
+        let by_native = partition_records.iter().map(|record| record.offset.0);
+        let by_native: Vec<_> = by_native.zip(texts(&partition_records)).collect();
         assert_eq!(by_kafka, by_native);
         let kafka_values: Vec<String> = (0..5).map(|round| format!("kafka {round}")).collect();
         let kafka_values: Vec<&str> = kafka_values.iter().map(String::as_str).collect();

@@ -29,9 +29,9 @@ const REJECTIONS: [ErrorCode; 5] = [
 struct Sample {
     version: i16,
     request: Request,
-    when: &'static [Condition],
+    conditions: &'static [Condition],
     /// Text that may appear in the response only if the client is authorized.
-    shown: &'static str,
+    protected_text: &'static str,
     topic: &'static str,
     group: &'static str,
 }
@@ -40,8 +40,8 @@ fn sample(version: i16, request: impl Into<Request>) -> Sample {
     Sample {
         version,
         request: request.into(),
-        when: &[],
-        shown: "",
+        conditions: &[],
+        protected_text: "",
         topic: "t",
         group: "g",
     }
@@ -56,15 +56,12 @@ fn queue_sample(version: i16, request: impl Into<Request>) -> Sample {
 
 impl Sample {
     fn with_conditions(self, conditions: &'static [Condition]) -> Self {
-        Self {
-            when: conditions,
-            ..self
-        }
+        Self { conditions, ..self }
     }
 
     fn with_protected_text(self, protected_text: &'static str) -> Self {
         Self {
-            shown: protected_text,
+            protected_text,
             ..self
         }
     }
@@ -74,12 +71,12 @@ impl Sample {
             return Vec::new();
         };
         let applies =
-            |need: &&Need| need.when == Condition::Always || self.when.contains(&need.when);
+            |need: &&Need| need.when == Condition::Always || self.conditions.contains(&need.when);
         needs.iter().filter(applies).copied().collect()
     }
 
-    fn rule(&self, right: RequiredPermission) -> AclCreation {
-        let (ResourceScope::Named(kind) | ResourceScope::Any(kind)) = right.on;
+    fn rule(&self, permission: RequiredPermission) -> AclCreation {
+        let (ResourceScope::Named(kind) | ResourceScope::Any(kind)) = permission.resource;
         let name = match kind {
             ResourceType::Topic => self.topic,
             ResourceType::Cluster => Acl::CLUSTER,
@@ -93,7 +90,7 @@ impl Sample {
             resource_pattern_type: 3,
             principal: "User:alice".to_owned(),
             host: "*".to_owned(),
-            operation: right.operation.number(),
+            operation: permission.operation.number(),
             permission_type: 3,
         }
     }
@@ -515,7 +512,7 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 }],
             },
         )],
-        ApiKey::ShareFetch => vec![sample(2, consumer::opening("g", "m", topic_id, &[0]))],
+        ApiKey::ShareFetch => vec![sample(2, consumer::initial_fetch("g", "m", topic_id, &[0]))],
         ApiKey::ShareAcknowledge => vec![sample(
             2,
             ShareAcknowledgeRequest {
@@ -731,7 +728,7 @@ impl Fixture {
         if let Request::ShareAcknowledge(request) = &sample.request {
             self.alice.call(
                 2,
-                consumer::opening("g", "m", request.topics[0].topic_id, &[]),
+                consumer::initial_fetch("g", "m", request.topics[0].topic_id, &[]),
             );
         }
         let response = self.alice.call(sample.version, sample.request.clone());
@@ -744,7 +741,7 @@ impl Fixture {
             })
         };
         let codes = REJECTIONS.iter().filter(|code| has_code(code)).copied();
-        (codes.collect(), text.contains(sample.shown), text)
+        (codes.collect(), text.contains(sample.protected_text), text)
     }
 
     /// Recreates the resources that earlier requests deleted.
@@ -775,10 +772,7 @@ impl Fixture {
         assert!(!needs.is_empty(), "{api:?} requires a permission");
         self.allow(Vec::new());
         let (codes, is_revealed, text) = self.call(sample);
-        let is_rejected = match needs
-            .iter()
-            .all(|need| need.rejection == DenialMode::LeftOut)
-        {
+        let is_rejected = match needs.iter().all(|need| need.denial == DenialMode::Omitted) {
             true => codes.is_empty() && !is_revealed,
             false => !codes.is_empty(),
         };
@@ -796,14 +790,14 @@ impl Fixture {
             }
             self.allow(rules);
             let (codes, is_revealed, text) = self.call(sample);
-            match missing.rejection {
+            match missing.denial {
                 DenialMode::Each(code) | DenialMode::Whole(code) | DenialMode::Part(code) => {
                     if !codes.contains(&code) {
-                        let fault = format!("{api:?} without {missing:?}: {text}");
-                        self.violations.push(fault);
+                        let violation = format!("{api:?} without {missing:?}: {text}");
+                        self.violations.push(violation);
                     }
                 }
-                DenialMode::LeftOut => {
+                DenialMode::Omitted => {
                     if !codes.is_empty() || is_revealed {
                         self.violations
                             .push(format!("{api:?} without {missing:?}: {text}"));
@@ -814,8 +808,13 @@ impl Fixture {
         let max = needs.iter().map(|need| need.any_of.len()).max();
         for alternative in 0..max.unwrap_or(0) {
             self.prepare();
-            let right = |need: &Need| need.any_of[alternative.min(need.any_of.len() - 1)];
-            self.allow(needs.iter().map(|need| sample.rule(right(need))).collect());
+            let permission = |need: &Need| need.any_of[alternative.min(need.any_of.len() - 1)];
+            self.allow(
+                needs
+                    .iter()
+                    .map(|need| sample.rule(permission(need)))
+                    .collect(),
+            );
             let (codes, is_revealed, text) = self.call(sample);
             if !codes.is_empty() || !is_revealed {
                 self.violations
@@ -832,7 +831,9 @@ fn without_sample(api: ApiKey, samples: &[Sample]) -> Vec<Condition> {
     };
     let has_sample = |condition: &Condition| match condition {
         Condition::Always => !samples.is_empty(),
-        condition => samples.iter().any(|sample| sample.when.contains(condition)),
+        condition => samples
+            .iter()
+            .any(|sample| sample.conditions.contains(condition)),
     };
     let kinds = needs.iter().map(|need| need.when);
     kinds.filter(|condition| !has_sample(condition)).collect()
@@ -846,7 +847,7 @@ fn each_api_requires_exactly_the_permissions_in_the_table() {
     assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     admin.call(3, creation(None, &[]));
     let alice = connect_as(&rig, "alice");
-    let mut cast = Fixture {
+    let mut fixture = Fixture {
         admin,
         alice,
         violations: Vec::new(),
@@ -856,21 +857,25 @@ fn each_api_requires_exactly_the_permissions_in_the_table() {
         client_software_version: "1".to_owned(),
         ..Default::default()
     };
-    let Response::ApiVersions(served) = cast.alice.call(3, hello) else {
+    let Response::ApiVersions(served) = fixture.alice.call(3, hello) else {
         panic!("unexpected response");
     };
     let served = served.api_keys.iter();
     let served = served.map(|it| ApiKey::from_key(it.api_key).unwrap());
     for api in served {
-        let samples = samples(api, cast.admin.topic("t").topic_id);
+        let samples = samples(api, fixture.admin.topic("t").topic_id);
         let missing = without_sample(api, &samples);
         assert!(missing.is_empty(), "{api:?}: {missing:?}");
         for sample in samples {
-            cast.prepare();
-            cast.check(&sample);
+            fixture.prepare();
+            fixture.check(&sample);
         }
     }
-    assert!(cast.violations.is_empty(), "{}", cast.violations.join("\n"));
+    assert!(
+        fixture.violations.is_empty(),
+        "{}",
+        fixture.violations.join("\n")
+    );
 }
 
 #[test]
@@ -888,14 +893,14 @@ fn offsets_by_topic_id_need_the_permissions_of_the_topics_name() {
         panic!("unexpected response");
     };
     let topic_id = metadata.topics[0].topic_id;
-    let mut cast = Fixture {
+    let mut fixture = Fixture {
         admin,
         alice: connect_as(&rig, "alice"),
         violations: Vec::new(),
     };
     let mut commit = millrace_testkit::group_client::commit("g", "", &[(0, 1)], "");
     commit.topics[0].topic_id = topic_id;
-    cast.check(&sample(10, commit).with_protected_text("error_code: 0"));
+    fixture.check(&sample(10, commit).with_protected_text("error_code: 0"));
     let topics = Some(vec![OffsetFetchRequestTopics {
         topic_id,
         partition_indexes: vec![0],
@@ -910,10 +915,14 @@ fn offsets_by_topic_id_need_the_permissions_of_the_topics_name() {
         groups,
         ..Default::default()
     };
-    cast.check(
+    fixture.check(
         &sample(10, fetch)
             .with_conditions(&[Condition::NamesTopics])
             .with_protected_text("committed_offset: 0"),
     );
-    assert!(cast.violations.is_empty(), "{}", cast.violations.join("\n"));
+    assert!(
+        fixture.violations.is_empty(),
+        "{}",
+        fixture.violations.join("\n")
+    );
 }

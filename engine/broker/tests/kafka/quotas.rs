@@ -34,7 +34,7 @@ fn start() -> (Rig, Kafka) {
 }
 
 fn greedy(rig: &Rig) -> Kafka {
-    connect(rig).called(GREEDY)
+    connect(rig).with_client_id(GREEDY)
 }
 
 /// Sets or removes a quota.
@@ -111,13 +111,13 @@ fn a_producer_that_has_waited_is_served_despite_the_debt_of_other_connections() 
         let response = produced(kafka.call(version, produce_request(-1, "t", [(0, Some(batch))])));
         u64::try_from(response.throttle_time_ms).unwrap()
     };
-    let (mut patient, mut other) = (greedy(&rig), greedy(&rig));
-    let wait = send(&mut patient, PRODUCE, batch(&[&"x".repeat(1_200)]));
+    let (mut waiting, mut other) = (greedy(&rig), greedy(&rig));
+    let wait = send(&mut waiting, PRODUCE, batch(&[&"x".repeat(1_200)]));
     // A version before KIP-219 gets the same response.
     assert!(send(&mut other, 3, long_batch()) > 400_000);
     std::thread::sleep(Duration::from_millis(wait));
     // Holding this request for the shared debt would take minutes.
-    assert!(send(&mut patient, PRODUCE, batch(&["x"])) > 200_000);
+    assert!(send(&mut waiting, PRODUCE, batch(&["x"])) > 200_000);
 }
 
 #[test]

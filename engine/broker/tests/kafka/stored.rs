@@ -167,8 +167,8 @@ fn topics(kafka: &mut Kafka) -> Value {
         ..Default::default()
     };
     let all_topics = metadata(kafka.call(12, request)).topics;
-    let of_users = all_topics.into_iter().filter(|topic| !topic.is_internal);
-    let described = of_users.map(|topic| {
+    let user_topics = all_topics.into_iter().filter(|topic| !topic.is_internal);
+    let described = user_topics.map(|topic| {
         let (name, partitions) = (topic.name.unwrap(), topic.partitions.len());
         let settings = settings(kafka, &name);
         (
@@ -224,8 +224,8 @@ fn assert_records(actual: &[ConsumerRecord], listed: &Value, log: &str) {
             headers
         ]);
         assert_eq!(&as_listed, listed, "{log}");
-        let written = i64::try_from(actual.offset.0).unwrap() + FIRST_TIMESTAMP_MS;
-        assert_eq!(actual.timestamp.0, written, "{log}");
+        let expected_timestamp = i64::try_from(actual.offset.0).unwrap() + FIRST_TIMESTAMP_MS;
+        assert_eq!(actual.timestamp.0, expected_timestamp, "{log}");
     }
     assert_eq!(actual.len(), listed.len(), "{log}");
 }

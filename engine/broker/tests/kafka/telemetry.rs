@@ -89,7 +89,7 @@ fn clients_push_subscribed_metrics() {
         let code = alter(&mut kafka, (CLIENT_METRICS, "queues"), name, Some(value));
         assert_eq!(code, ErrorCode::None);
     }
-    let mut kafka = connect(&rig).called("billing");
+    let mut kafka = connect(&rig).with_client_id("billing");
     assert!(offers_telemetry(&mut kafka));
     let response = call(&mut kafka, ClientInstanceId::default());
     assert_eq!(

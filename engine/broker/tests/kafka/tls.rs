@@ -73,7 +73,7 @@ impl TlsClient {
     fn connect_as(
         rig: &Rig,
         version: &'static rustls::SupportedProtocolVersion,
-        proof: Option<ClientIdentity>,
+        identity: Option<ClientIdentity>,
     ) -> Self {
         let addr = rig.broker().kafka().unwrap();
         let certificate = rig.data_dir().join("tls/cert.pem");
@@ -86,7 +86,7 @@ impl TlsClient {
             .with_protocol_versions(&[version])
             .unwrap()
             .with_root_certificates(roots);
-        let config = match proof {
+        let config = match identity {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => config
                 .with_client_auth_cert(vec![certificate], key)
@@ -163,23 +163,23 @@ fn both_kinds_of_clients_share_the_port_and_records() {
     let long = "x".repeat(900_000);
     for (offset, version) in (0..).zip([&rustls::version::TLS13, &rustls::version::TLS12]) {
         // The partitions belong to different shards, so the connection moves wherever it was accepted.
-        let mut secured = TlsClient::connect(&rig, version);
+        let mut tls_client = TlsClient::connect(&rig, version);
         for index in 0..2 {
-            let response = metadata(secured.call(12, MetadataRequest::default()));
+            let response = metadata(tls_client.call(12, MetadataRequest::default()));
             assert_eq!(
                 response.brokers[0].host, "localhost",
                 "the advertised host is the name that the client used"
             );
             for at in 0..3 {
                 let request = produce_request(-1, "t", [(index, Some(batch(&[&long])))]);
-                let stored = single_result(secured.call(PRODUCE, request));
+                let stored = single_result(tls_client.call(PRODUCE, request));
                 assert_eq!(
                     (stored.error_code, stored.base_offset),
                     (0, offset * 3 + at)
                 );
             }
             let request = fetch_request("t", [(index, i64::from(offset as i32) * 3)]);
-            let found = fetched(secured.call(FETCH, request));
+            let found = fetched(tls_client.call(FETCH, request));
             let found = &found.responses[0].partitions[0];
             let expected = from(offset as u64 * 3, &[&long]);
             assert_eq!(records(found)[0], expected[0]);
@@ -250,12 +250,12 @@ fn a_tls_login_persists_when_requests_and_the_connection_move() {
 #[test]
 fn tls_records_of_any_length_work_and_invalid_ones_disconnect() {
     let rig = Rig::start();
-    let mut secured = TlsClient::connect(&rig, &rustls::version::TLS13);
-    secured.plain.topic("t");
+    let mut tls_client = TlsClient::connect(&rig, &rustls::version::TLS13);
+    tls_client.plain.topic("t");
     let long = "x".repeat(150_000);
     for (offset, len) in [150_001, 16_384, 3_600, 700].into_iter().enumerate() {
         let request = produce_request(-1, "t", [(0, Some(batch(&[&long])))]);
-        let response = secured.call_in_records(len, PRODUCE, request).unwrap();
+        let response = tls_client.call_in_records(len, PRODUCE, request).unwrap();
         assert_eq!(single_result(response).base_offset, offset as i64);
     }
     let mut other = TlsClient::connect(&rig, &rustls::version::TLS12);
@@ -263,8 +263,8 @@ fn tls_records_of_any_length_work_and_invalid_ones_disconnect() {
     // A forged, unencrypted TLS record of 32 bytes.
     let mut forged = vec![0x17, 3, 3, 0, 32];
     forged.extend([7; 32]);
-    secured.stream.sock.write_all(&forged).unwrap();
-    assert!(secured.try_call(12, MetadataRequest::default()).is_err());
+    tls_client.stream.sock.write_all(&forged).unwrap();
+    assert!(tls_client.try_call(12, MetadataRequest::default()).is_err());
     other.call(12, MetadataRequest::default());
 }
 
@@ -274,31 +274,33 @@ fn close_notify_is_echoed_with_and_without_requests_and_quotas() {
     let rig = Rig::start();
     for has_quotas in [false, true] {
         if has_quotas {
-            let of_another = ("client-id", Some("another"));
+            let other_client = ("client-id", Some("another"));
             set_quota(
                 &mut connect(&rig),
-                of_another,
+                other_client,
                 "producer_byte_rate",
                 Some(1e6),
             );
         }
         for sends_request in [false, true] {
-            let mut secured = TlsClient::connect(&rig, &rustls::version::TLS13);
-            secured.call(12, MetadataRequest::default());
-            let StreamOwned { conn, sock } = &mut secured.stream;
+            let mut tls_client = TlsClient::connect(&rig, &rustls::version::TLS13);
+            tls_client.call(12, MetadataRequest::default());
+            let StreamOwned { conn, sock } = &mut tls_client.stream;
             sock.set_read_timeout(Some(Duration::from_secs(30)))
                 .unwrap();
             if sends_request {
-                let (_, frame) = secured.plain.frame(12, &MetadataRequest::default().into());
+                let (_, frame) = tls_client
+                    .plain
+                    .frame(12, &MetadataRequest::default().into());
                 conn.writer().write_all(&frame).unwrap();
             }
             conn.send_close_notify();
-            let mut leaving = Vec::new();
+            let mut outgoing = Vec::new();
             while conn.wants_write() {
-                conn.write_tls(&mut leaving).unwrap();
+                conn.write_tls(&mut outgoing).unwrap();
             }
-            sock.write_all(&leaving).unwrap();
-            let ended = secured.stream.read_to_end(&mut Vec::new());
+            sock.write_all(&outgoing).unwrap();
+            let ended = tls_client.stream.read_to_end(&mut Vec::new());
             assert!(
                 ended.is_ok(),
                 "quotas: {has_quotas}, a request: {sends_request}: {ended:?}"
@@ -317,22 +319,22 @@ fn the_client_ca_is_reloaded_at_run_time() {
     );
     std::fs::write(&file, &old.pem).unwrap();
     let mut config = None;
-    let rig = Rig::start_with(|of_rig| {
-        of_rig.security = Security::Required;
-        of_rig.tls_client_ca.0 = Some(file.clone());
-        config = Some(of_rig.clone());
+    let rig = Rig::start_with(|rig_config| {
+        rig_config.security = Security::Required;
+        rig_config.tls_client_ca.0 = Some(file.clone());
+        config = Some(rig_config.clone());
     });
     let config = config.unwrap();
-    let gets_in = |ca: &CertificateAuthority| {
-        let proof = Some(ca.sign("alice"));
-        let mut secured = TlsClient::connect_as(&rig, &rustls::version::TLS13, proof);
-        secured.try_call(12, MetadataRequest::default()).is_ok()
+    let is_accepted = |ca: &CertificateAuthority| {
+        let identity = Some(ca.sign("alice"));
+        let mut tls_client = TlsClient::connect_as(&rig, &rustls::version::TLS13, identity);
+        tls_client.try_call(12, MetadataRequest::default()).is_ok()
     };
-    assert!(gets_in(&old) && !gets_in(&new));
+    assert!(is_accepted(&old) && !is_accepted(&new));
     // The file name stays the same. A partially written file has no effect.
     for (text, good, bad) in [("-----BEGIN", &old, &new), (new.pem.as_str(), &new, &old)] {
         std::fs::write(&file, text).unwrap();
         rig.broker().reconfigure(&config);
-        assert!(gets_in(good) && !gets_in(bad));
+        assert!(is_accepted(good) && !is_accepted(bad));
     }
 }

@@ -57,7 +57,7 @@ fn token(seed: u8, claims: &Value) -> String {
 }
 
 /// Configures an issuer whose keys are at `keys_url`. Alice has full access.
-fn issued(config: &mut Config, keys_url: &str) {
+fn configure_issuer(config: &mut Config, keys_url: &str) {
     config.security = Security::Required;
     config.super_users = SuperUsers([Principal::user("alice")].into());
     let settings = [
@@ -110,7 +110,7 @@ fn a_token_authenticates_until_it_expires() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, key_set(1)).unwrap();
     let url = format!("file://{}", file.path().display());
-    let rig = Rig::start_with(|config| issued(config, &url));
+    let rig = Rig::start_with(|config| configure_issuer(config, &url));
     let (mut kafka, reply) = log_in(&rig, &token(1, &claims()));
     assert!(is_authenticated(&reply));
     assert!((1..=600_000).contains(&reply.session_lifetime_ms));
@@ -179,12 +179,12 @@ fn serve(document: Arc<Mutex<String>>) -> SocketAddr {
 fn keys_are_reloaded_and_kept_if_the_reload_fails() {
     let document = Arc::new(Mutex::new(key_set(1)));
     let url = format!("http://{}/keys", serve(Arc::clone(&document)));
-    let rig = Rig::start_with(|config| issued(config, &url));
-    let gets_in = |seed| is_authenticated(&log_in(&rig, &token(seed, &claims())).1);
-    assert!(gets_in(1) && !gets_in(2));
+    let rig = Rig::start_with(|config| configure_issuer(config, &url));
+    let is_accepted = |seed| is_authenticated(&log_in(&rig, &token(seed, &claims())).1);
+    assert!(is_accepted(1) && !is_accepted(2));
     *document.lock().unwrap() = key_set(2);
-    while !gets_in(2) {}
-    assert!(!gets_in(1));
+    while !is_accepted(2) {}
+    assert!(!is_accepted(1));
     *document.lock().unwrap() = "no keys".to_owned();
-    assert!(gets_in(2));
+    assert!(is_accepted(2));
 }

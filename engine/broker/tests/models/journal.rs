@@ -35,8 +35,8 @@ use millrace_storage as shared;
 use crate::commit;
 use crate::disk::BLOCK_LEN;
 use crate::disk::memory::MemoryDisk;
-use crate::home::run;
 use crate::log::{Log, Shared};
+use crate::shard_runtime::run;
 use crate::sync::thread::spawn;
 pub(crate) use codec::JournalRun;
 use handle::{Journal, SharedJournal};
@@ -87,7 +87,7 @@ impl Scenario {
         let shard = self.shard();
         poll_until_ready(shard.produce(&[blocks * BLOCK_LEN - 2 * codec::HEADER_LEN]));
         assert!(!shard.log.has_volatile(), "the run fits");
-        Arc::clone(&shard.log.mark)
+        Arc::clone(&shard.log.progress)
     }
 
     /// Lets two shards produce batches of the given lengths, and checks that recovery finds exactly
@@ -137,7 +137,7 @@ impl Scenario {
             topic: TopicId([1; 16]),
             partition: PartitionId(self.next_partition.replace(self.next_partition.get() + 1)),
         };
-        let log = Log::new(id, journal.opened(id, 1, Offset(0)));
+        let log = Log::new(id, journal.mark_opened(id, 1, Offset(0)));
         Shard {
             submits_first: self.submits_first,
             storage,

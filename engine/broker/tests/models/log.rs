@@ -32,9 +32,9 @@ pub(crate) struct Log<D>(Rc<LogShared<D>>);
 
 pub(crate) struct LogShared<D> {
     pub(crate) id: LogId,
-    pub(crate) mark: Arc<LogProgress>,
+    pub(crate) progress: Arc<LogProgress>,
     batches: RefCell<Vec<Vec<u8>>>,
-    given: Cell<u64>,
+    submitted: Cell<u64>,
     durable: Cell<u64>,
     is_queued: Cell<bool>,
     is_notified: Cell<bool>,
@@ -42,12 +42,12 @@ pub(crate) struct LogShared<D> {
 }
 
 impl<D: Disk> Log<D> {
-    pub(crate) fn new(id: LogId, mark: Arc<LogProgress>) -> Self {
+    pub(crate) fn new(id: LogId, progress: Arc<LogProgress>) -> Self {
         Self(Rc::new(LogShared {
             id,
-            mark,
+            progress,
             batches: RefCell::default(),
-            given: Cell::default(),
+            submitted: Cell::default(),
             durable: Cell::default(),
             is_queued: Cell::default(),
             is_notified: Cell::default(),
@@ -69,7 +69,7 @@ impl<D: Disk> Log<D> {
             frames == self.frames(0..self.durable.get()),
             "recovery finds other frames"
         );
-        assert_eq!(self.given, self.durable, "a run is lost");
+        assert_eq!(self.submitted, self.durable, "a run is lost");
         assert_eq!(
             self.is_notified.get(),
             self.has_volatile(),
@@ -98,24 +98,24 @@ impl<D: Disk> Log<D> {
     }
 
     pub(crate) fn journal_blocks(&self) -> Option<u32> {
-        let len = self.frames(self.given.get()..self.end()).len();
+        let len = self.frames(self.submitted.get()..self.end()).len();
         (len > 0).then_some((2 * FRAME_HEADER_LEN + len).div_ceil(BLOCK_LEN) as u32)
     }
 
     pub(crate) fn copy_for_journal(&self, out: &mut Vec<u8>) -> (JournalRun, Arc<LogProgress>) {
-        out.append(&mut self.frames(self.given.get()..self.end()));
+        out.append(&mut self.frames(self.submitted.get()..self.end()));
         let run = JournalRun {
             log: self.id,
             generation: 1,
-            base: Offset(self.given.get()),
+            base: Offset(self.submitted.get()),
             next: Offset(self.end()),
             in_log: Offset(0),
         };
-        (run, Arc::clone(&self.mark))
+        (run, Arc::clone(&self.progress))
     }
 
     pub(crate) fn mark_journaled(&self) {
-        self.given.set(self.end());
+        self.submitted.set(self.end());
     }
 
     pub(crate) fn on_run_submitted(
@@ -129,7 +129,7 @@ impl<D: Disk> Log<D> {
         assert!(page.as_ref()[at] == frames, "readers get other frames");
     }
 
-    pub(crate) fn journaled(&self, run: &JournalRun) {
+    pub(crate) fn on_run_durable(&self, run: &JournalRun) {
         assert_eq!(self.durable.replace(run.next.0), run.base.0, "out of order");
     }
 

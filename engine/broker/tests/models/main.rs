@@ -6,10 +6,10 @@
 //! | --- | --- |
 //! | `sync` | atomics, locks, threads and the event descriptor, by loom's |
 //! | `channels` | `flume` and `futures-channel`, by the same channels with each operation as one step of loom |
-//! | `home` | the runtime of a shard, by a loop that sleeps until its doorbell rings: a lost wake-up is a deadlock |
+//! | `shard_runtime` | the runtime of a shard, by a loop that sleeps until its doorbell rings: a lost wake-up is a deadlock |
 //! | `log` | the logs and the storage around a journal, by logs that check each acknowledgement |
 //!
-//! The real `home.rs` is confined to its thread, except for the doorbell and the pool that it holds.
+//! The real `shard_runtime.rs` is confined to its thread, except for the doorbell and the pool that it holds.
 //! Arguments select models by name; `LOOM_MAX_PREEMPTIONS` searches deeper.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -78,10 +78,10 @@ mod watch;
 mod writers;
 
 mod channels;
-mod home;
 mod journal;
 mod log;
 mod models;
+mod shard_runtime;
 mod sync;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -116,7 +116,7 @@ mod footer {
 }
 
 mod future {
-    pub(crate) use crate::home::run as block_on;
+    pub(crate) use crate::shard_runtime::run as block_on;
 }
 
 mod timer {

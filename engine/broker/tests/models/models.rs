@@ -17,7 +17,6 @@ use crate::change_list::{ChangeList, Inspected};
 use crate::commit::GroupCommit;
 use crate::countdown::Countdown;
 use crate::doorbell::Doorbell;
-use crate::home::{run, wait_for_doorbell};
 use crate::home_bytes::share;
 use crate::journal::Scenario;
 use crate::lent::Lender;
@@ -25,6 +24,7 @@ use crate::mailbox::{Mailbox, Outbox};
 use crate::mesh::{Mesh, Message, Reply, mesh, reply};
 use crate::metrics::ShardMetrics;
 use crate::pool::{Pool, blocking};
+use crate::shard_runtime::{run, wait_for_doorbell};
 use crate::sync::TIMEOUTS;
 use crate::sync::thread::spawn;
 use crate::writers::DirectWriters;
@@ -35,7 +35,7 @@ macro_rules! named {
 }
 
 pub(crate) const ALL: &[(&str, fn())] = named![
-    bell_publishes_each_of_two_writes,
+    doorbell_publishes_each_of_two_writes,
     journal_writes_the_runs_of_each_shard,
     journal_reports_a_writer_that_ends,
     journal_keeps_the_order_of_staged_runs,
@@ -66,7 +66,7 @@ async fn cancel(future: impl Future) {
     let _ = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await;
 }
 
-fn bell_publishes_each_of_two_writes() {
+fn doorbell_publishes_each_of_two_writes() {
     let (doorbell, value) = (
         Arc::new(Doorbell::new().unwrap()),
         Arc::new(AtomicUsize::new(0)),
@@ -148,7 +148,7 @@ fn journal_wakes_the_log_that_loses_the_last_room() {
 fn journal_places_no_staged_run_while_it_carries() {
     let mut scenario = Scenario::new();
     scenario.submits_first = true;
-    scenario.fill(1).stuck();
+    scenario.fill(1).mark_stuck();
     scenario.fill(5).mark_flushed(Offset(1));
     assert_eq!(scenario.race([&[64], &[18432]]), 0);
 }
@@ -390,7 +390,7 @@ fn countdown_ends_once_and_returns_each_result_once() {
     assert_eq!(results, [1, 2]);
 }
 
-/// One partition changes twice. The consumer learns of each change once, from an answer or the list.
+/// One partition changes twice. The consumer learns of each change once, from a response or the list.
 fn change_list_loses_no_change_to_a_cancelled_wait() {
     // A waiter is the generation of the consumer's port.
     let list = Arc::new(ChangeList::<u8, u8>::new());

@@ -258,11 +258,11 @@ fn kafka_tools_change_log_levels_at_run_time() {
     assert!(levels.len() > 10, "{levels:?}");
     assert!(levels.values().all(|level| level == "ERROR"), "{levels:?}");
 
-    let (part, inner) = ("millrace_engine", "millrace_engine.shard.life");
+    let (parent, inner) = ("millrace_engine", "millrace_engine.shard.life");
     for (logger, level, code) in [
-        (part, Some("INFO"), ErrorCode::None),
+        (parent, Some("INFO"), ErrorCode::None),
         (inner, Some("debug"), ErrorCode::None),
-        (part, Some("LOUD"), ErrorCode::InvalidConfig),
+        (parent, Some("LOUD"), ErrorCode::InvalidConfig),
         ("kafka.server", Some("INFO"), ErrorCode::InvalidConfig),
         ("root", None, ErrorCode::InvalidRequest),
     ] {
@@ -277,7 +277,7 @@ fn kafka_tools_change_log_levels_at_run_time() {
     broker.signal(libc::SIGHUP);
     broker.wait_for_log("no setting has changed");
 
-    assert_eq!(set_level(kafka, part, None), ErrorCode::None);
+    assert_eq!(set_level(kafka, parent, None), ErrorCode::None);
     assert_eq!(set_level(kafka, inner, None), ErrorCode::None);
     let levels = configs(kafka, 8, "0");
     assert!(levels.values().all(|level| level == "ERROR"), "{levels:?}");

@@ -122,7 +122,7 @@ fn journaled_records_survive_a_kill_with_any_core_count() {
 }
 
 #[test]
-fn an_orderly_stop_leaves_the_journal_empty() {
+fn a_clean_shutdown_leaves_the_journal_empty() {
     let directory = tempfile::tempdir().unwrap();
     let mut acknowledged = AcknowledgedValues::default();
     for round in 0..2 {

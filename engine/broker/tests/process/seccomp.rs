@@ -19,7 +19,7 @@ fn install() -> io::Result<()> {
     ];
     let reject = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
     let equal = |call: libc::c_long, skip_if_true| {
-        jump(
+        instruction(
             libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K,
             call as u32,
             skip_if_true,
@@ -27,12 +27,12 @@ fn install() -> io::Result<()> {
     };
     let mut filter = [
         // The call's number is the first word that the filter sees.
-        jump(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
         equal(setup, 3),
         equal(enter, 2),
         equal(register, 1),
-        jump(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0),
-        jump(libc::BPF_RET | libc::BPF_K, reject, 0),
+        instruction(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0),
+        instruction(libc::BPF_RET | libc::BPF_K, reject, 0),
     ];
     let program = libc::sock_fprog {
         len: filter.len() as u16,
@@ -56,7 +56,7 @@ fn install() -> io::Result<()> {
 }
 
 /// Builds an instruction that skips `skip_if_true` instructions if its condition is true.
-fn jump(code: u32, operand: u32, skip_if_true: u8) -> libc::sock_filter {
+fn instruction(code: u32, operand: u32, skip_if_true: u8) -> libc::sock_filter {
     libc::sock_filter {
         code: code as u16,
         jt: skip_if_true,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use millrace_engine::metrics::{
-    BrokerReport, BrokersInState, CertificateEnd, ClusterReport, FileSystemReport, MemberLag,
+    BrokerReport, BrokersInState, CertificateValidity, ClusterReport, FileSystemReport, MemberLag,
     MetadataReport, ProcessReport, Usage,
 };
 use millrace_latency::storage::{DirectoryEntry, StorageDocument, StoreEntry};
@@ -46,7 +46,7 @@ pub(crate) fn broker() -> BrokerReport {
             stores: vec![StoreEntry::default()],
             ..StorageDocument::default()
         }),
-        certificates: vec![CertificateEnd {
+        certificates: vec![CertificateValidity {
             certificate: "server".to_owned(),
             seconds: -5,
         }],
@@ -59,7 +59,7 @@ pub(crate) fn broker() -> BrokerReport {
                 resident: 1 << 20,
                 address_space: 1 << 21,
                 threads: 3,
-                started: 1_766_292_000.25,
+                start_time: 1_766_292_000.25,
             }),
         },
     }

@@ -34,7 +34,7 @@ fn the_metrics_page_is_current() {
 
 fn scrape() -> String {
     let shard = ShardMetrics::new(ShardId(0));
-    shard.rejected(ErrorCode::CorruptMessage);
+    shard.count_rejected_append(ErrorCode::CorruptMessage);
     shard.kafka_request("Produce", Duration::ZERO);
     shard.login("PLAIN", true);
     shard.rejected_operation("topic");

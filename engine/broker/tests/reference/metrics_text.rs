@@ -95,7 +95,7 @@ fn example_in(format: Exposition) -> String {
     metrics[0].add(Counter::BytesIn, 123);
     metrics[1].add(Counter::BytesIn, 7);
     metrics[1].set(Gauge::OpenFiles, 9);
-    metrics[0].rejected(ErrorCode::CorruptMessage);
+    metrics[0].count_rejected_append(ErrorCode::CorruptMessage);
     for nanos in [900, 1_500, 83_000, 95_000, 1_900_000_000, 30_000_000_000] {
         metrics[0].record(Stage::Device, TopicId([1; 16]), nanos);
     }

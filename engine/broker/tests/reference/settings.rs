@@ -1,6 +1,6 @@
 //! `docs/reference/settings.md`.
 
-use millrace_engine::catalogue::{self, Change};
+use millrace_engine::catalogue::{self, DynamicUpdateMode};
 use millrace_engine::config::{KEYS, UpdateMode};
 use millrace_model::TOPIC_SETTINGS;
 
@@ -18,7 +18,7 @@ Sizes and durations accept units, such as `64MiB` and `7d`.
 
 fn is_dynamic(name: &str) -> bool {
     catalogue::broker(name).is_some_and(|setting| {
-        setting.row.change != Change::ReadOnly && setting.row.alias_of.is_none()
+        setting.row.update_mode != DynamicUpdateMode::ReadOnly && setting.row.alias_of.is_none()
     })
 }
 

@@ -144,7 +144,7 @@ pub struct DiskMetadataLog<D: Disk> {
     buffered: Vec<Record>,
     buffered_bytes: usize,
     /// The hard state as of the last durable record.
-    hard: HardState,
+    hard_state: HardState,
     /// The log offset of each entry after the snapshot, in index order.
     entry_offsets: VecDeque<(Index, Offset)>,
     now: fn() -> Timestamp,
@@ -178,7 +178,7 @@ impl<D: Disk> DiskMetadataLog<D> {
             builder: BatchBuilder::new(),
             buffered: Vec::new(),
             buffered_bytes: 0,
-            hard: HardState::default(),
+            hard_state: HardState::default(),
             entry_offsets: VecDeque::new(),
             now,
         };
@@ -190,7 +190,7 @@ impl<D: Disk> DiskMetadataLog<D> {
             (recovered.hard_state, recovered.snapshot) = (snapshot.hard_state, snapshot.snapshot);
         }
         metadata_log.replay(next, &mut recovered).await?;
-        metadata_log.hard = recovered.hard_state;
+        metadata_log.hard_state = recovered.hard_state;
         Ok((metadata_log, recovered))
     }
 
@@ -256,7 +256,7 @@ impl<D: Disk> DiskMetadataLog<D> {
         let mut offset = appended.base_offset;
         for record in buffered {
             match record {
-                Record::HardState(hard) => self.hard = hard,
+                Record::HardState(hard) => self.hard_state = hard,
                 Record::Entry(entry) => self.record_offset(entry.index, offset),
             }
             offset = offset.plus(1);
@@ -289,7 +289,7 @@ impl<D: Disk> DiskMetadataLog<D> {
             LogTail::Discard => end,
         };
         let stored = StoredSnapshot {
-            hard_state: self.hard,
+            hard_state: self.hard_state,
             snapshot: write.snapshot.clone(),
         };
         self.snapshot.save(next, &stored.to_bytes()).await?;

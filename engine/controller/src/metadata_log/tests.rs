@@ -113,7 +113,7 @@ fn random_write(model: &Model, random: &mut fastrand::Rng) -> Write {
         let meta = SnapshotMeta {
             index: Index(index),
             term: Term(1),
-            membership: Membership::of_voters([BrokerId(1), BrokerId(2)]),
+            membership: Membership::from_voters([BrokerId(1), BrokerId(2)]),
         };
         let data = Bytes::from(vec![random.u8(..); random.usize(0..9_000)]);
         write.snapshot = Some(SnapshotWrite {
@@ -233,7 +233,7 @@ fn a_damaged_or_truncated_snapshot_is_rejected() {
         meta: SnapshotMeta {
             index: Index(9),
             term: Term(2),
-            membership: Membership::of_voters([BrokerId(1)]),
+            membership: Membership::from_voters([BrokerId(1)]),
         },
         data: Bytes::from_static(b"the state"),
     };

@@ -67,7 +67,7 @@ pub struct FullFiles(Arc<FullCount>);
 
 #[derive(Debug, Default)]
 struct FullCount {
-    now: AtomicUsize,
+    count: AtomicUsize,
     has_risen: AtomicBool,
 }
 
@@ -79,7 +79,7 @@ impl FullFiles {
     /// Counts one more file until the returned guard is dropped.
     #[must_use]
     pub fn add(&self) -> FullFile {
-        self.0.now.fetch_add(1, Ordering::Relaxed);
+        self.0.count.fetch_add(1, Ordering::Relaxed);
         self.0.has_risen.store(true, Ordering::Relaxed);
         FullFile(self.clone())
     }
@@ -88,13 +88,13 @@ impl FullFiles {
     /// matters if the free space is unknown or limited by a quota: a log then reports space as
     /// available right after each failed write.
     pub fn any(&self) -> bool {
-        self.0.has_risen.swap(false, Ordering::Relaxed) || self.0.now.load(Ordering::Relaxed) > 0
+        self.0.has_risen.swap(false, Ordering::Relaxed) || self.0.count.load(Ordering::Relaxed) > 0
     }
 }
 
 impl Drop for FullFile {
     fn drop(&mut self) {
-        self.0.0.now.fetch_sub(1, Ordering::Relaxed);
+        self.0.0.count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -161,7 +161,7 @@ impl Monitor {
         self.evaluate_at
     }
 
-    pub(crate) fn probed(&mut self, probe: DiskProbe) {
+    pub(crate) fn record_disk_probe(&mut self, probe: DiskProbe) {
         match probe {
             DiskProbe::Started => self.disk.probe_started(),
             DiskProbe::Finished(time) => {

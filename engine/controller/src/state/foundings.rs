@@ -35,7 +35,7 @@ pub(crate) struct PeerState {
 #[derive(Debug)]
 pub(crate) struct PendingComparison {
     /// IDs of the outstanding calls.
-    pub(crate) open: BTreeSet<u64>,
+    pub(crate) pending_calls: BTreeSet<u64>,
     pub(crate) summaries: Summaries,
     pub(crate) reply: SummariesReply,
 }
@@ -51,7 +51,7 @@ pub(crate) struct FoundingIds {
     /// log is not known to be committed, and until it is, this node would accept messages from a
     /// foreign quorum.
     pub(crate) is_in_snapshot: bool,
-    pub(crate) others: BTreeMap<BrokerId, PeerState>,
+    pub(crate) peers: BTreeMap<BrokerId, PeerState>,
     pub(crate) calls: BTreeMap<u64, BrokerId>,
     pub(crate) comparisons: Vec<PendingComparison>,
     /// Time of the next check for due comparisons.
@@ -68,7 +68,7 @@ impl FoundingIds {
             logged: committed.map(|founding_id| (cluster.applied(), founding_id)),
             committed,
             is_in_snapshot: committed.is_some(),
-            others: BTreeMap::new(),
+            peers: BTreeMap::new(),
             calls: BTreeMap::new(),
             comparisons: Vec::new(),
             next_check_at: now,
@@ -106,7 +106,7 @@ impl FoundingIds {
     }
 
     pub(crate) fn peer_state(&mut self, broker: BrokerId, now: Timestamp) -> &mut PeerState {
-        self.others.entry(broker).or_insert(PeerState {
+        self.peers.entry(broker).or_insert(PeerState {
             metadata: PeerMetadata::Unreachable,
             next_query_at: now,
             is_logged: false,
@@ -114,8 +114,8 @@ impl FoundingIds {
     }
 
     pub(crate) fn peer_summary(&self, broker: BrokerId) -> Option<MetadataSummary> {
-        match self.others.get(&broker)?.metadata {
-            PeerMetadata::Summary(copy) => Some(copy),
+        match self.peers.get(&broker)?.metadata {
+            PeerMetadata::Summary(summary) => Some(summary),
             PeerMetadata::Unreachable | PeerMetadata::Unsupported => None,
         }
     }

@@ -9,9 +9,9 @@ pub(crate) struct LeaderState {
     pub(crate) term: Term,
     /// Whether all entries of earlier terms are applied.
     pub(crate) is_ready: bool,
-    pub(crate) balance_at: Timestamp,
+    pub(crate) leader_balance_at: Timestamp,
     /// Time of the next replica balance check.
-    pub(crate) move_at: Timestamp,
+    pub(crate) replica_balance_at: Timestamp,
     /// Time of the next check of the voters.
     pub(crate) voters_at: Timestamp,
     /// Time of the last lease check.
@@ -20,7 +20,7 @@ pub(crate) struct LeaderState {
     /// the last search found none.
     pub(crate) handover_at: Timestamp,
     pub(crate) handed_over: Index,
-    pub(crate) founding: bool,
+    pub(crate) founding_proposed: bool,
     /// Whether this broker's topic defaults have been proposed as the cluster's defaults.
     pub(crate) defaults_proposed: bool,
 }
@@ -30,13 +30,13 @@ impl LeaderState {
         Self {
             term,
             is_ready: false,
-            balance_at: Timestamp(i64::MAX),
-            move_at: Timestamp(i64::MAX),
+            leader_balance_at: Timestamp(i64::MAX),
+            replica_balance_at: Timestamp(i64::MAX),
             voters_at: Timestamp(i64::MAX),
             checked_at: Timestamp(i64::MAX),
             handover_at: Timestamp(i64::MIN),
             handed_over: Index::ZERO,
-            founding: false,
+            founding_proposed: false,
             defaults_proposed: false,
         }
     }

@@ -17,7 +17,7 @@ pub(crate) enum DiscoveryQuery {
 #[derive(Debug)]
 pub(crate) struct LeaderDiscovery {
     /// The time since which no leader has been known.
-    pub(crate) leaderless: Option<Timestamp>,
+    pub(crate) leaderless_since: Option<Timestamp>,
     /// A known leader that does not respond to calls, and the time of the first failure.
     pub(crate) unreachable: Option<(BrokerId, Timestamp)>,
     /// The leader according to another broker.
@@ -35,7 +35,7 @@ pub(crate) struct LeaderDiscovery {
 impl LeaderDiscovery {
     pub(crate) fn new(now: Timestamp) -> Self {
         Self {
-            leaderless: None,
+            leaderless_since: None,
             unreachable: None,
             reported_leader: None,
             peers: BTreeSet::new(),

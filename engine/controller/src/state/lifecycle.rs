@@ -7,7 +7,7 @@ use super::add_ms;
 
 /// Shutdown timeout while the quorum has no leader. An election takes a fraction of this; when the
 /// whole cluster stops, the last brokers have no successor.
-const STOP_WITHOUT_LEADER_MS: u64 = 2_000;
+const LEADERLESS_SHUTDOWN_TIMEOUT_MS: u64 = 2_000;
 
 /// A change that the controller requests on its own behalf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub(crate) enum OwnProposal {
     /// This broker's registration.
     Register,
     /// A decision of the quorum leader, which proposes it again if it is still needed.
-    Lead,
+    LeaderDecision,
     /// A report of this broker's disk state.
     ReportDisk(Option<DiskFault>),
 }
@@ -27,8 +27,8 @@ pub(crate) struct Lifecycle {
     pub(crate) registering: bool,
     pub(crate) heartbeat_at: Timestamp,
     /// Call ID of the outstanding heartbeat.
-    pub(crate) beating: Option<u64>,
-    pub(crate) stop: Option<Stop>,
+    pub(crate) heartbeat_call: Option<u64>,
+    pub(crate) shutdown: Option<PendingShutdown>,
     /// A broker epoch that the leader reported as unregistered. An unregistered broker is no longer
     /// a quorum member, so its own metadata may never show this.
     pub(crate) unregistered: Option<BrokerEpoch>,
@@ -43,19 +43,21 @@ pub(crate) struct Lifecycle {
 }
 
 #[derive(Debug)]
-pub(crate) struct Stop {
+pub(crate) struct PendingShutdown {
     pub(crate) until: Timestamp,
     pub(crate) waiting: Vec<flume::Sender<()>>,
     pub(crate) is_allowed: bool,
     /// The time since which the quorum has had no leader.
-    pub(crate) leaderless: Option<Timestamp>,
+    pub(crate) leaderless_since: Option<Timestamp>,
 }
 
-impl Stop {
+impl PendingShutdown {
     /// Returns the time at which the shutdown proceeds unconditionally.
     pub(crate) fn deadline(&self) -> Timestamp {
-        match self.leaderless {
-            Some(since) => self.until.min(add_ms(since, STOP_WITHOUT_LEADER_MS)),
+        match self.leaderless_since {
+            Some(since) => self
+                .until
+                .min(add_ms(since, LEADERLESS_SHUTDOWN_TIMEOUT_MS)),
             None => self.until,
         }
     }
@@ -67,8 +69,8 @@ impl Lifecycle {
             register_at: now,
             registering: false,
             heartbeat_at: now,
-            beating: None,
-            stop: None,
+            heartbeat_call: None,
+            shutdown: None,
             unregistered: None,
             unseen_registrations: 0,
             unseen_in_contact: 0,

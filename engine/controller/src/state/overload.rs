@@ -25,7 +25,7 @@ pub(crate) struct Overload {
 
 impl Overload {
     /// Records that the controller was due to run at `due`, and ran at `now`.
-    pub(crate) fn woke(&mut self, now: Timestamp, due: Timestamp) {
+    pub(crate) fn record_wakeup(&mut self, now: Timestamp, due: Timestamp) {
         let delay_ms = since(due, now);
         if delay_ms >= MIN_DELAY_MS {
             let before = self.grace_ms(due);
@@ -53,7 +53,7 @@ mod tests {
     fn grace_after(count: i64, delay_ms: i64, quiet_ms: i64) -> u64 {
         let mut overload = Overload::default();
         for at in 0..count {
-            overload.woke(Timestamp((at + 1) * delay_ms), Timestamp(at * delay_ms));
+            overload.record_wakeup(Timestamp((at + 1) * delay_ms), Timestamp(at * delay_ms));
         }
         overload.grace_ms(Timestamp(count * delay_ms + quiet_ms))
     }

@@ -24,14 +24,14 @@ pub(crate) enum ChangeOrigin {
 }
 
 #[derive(Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingChange {
     pub(crate) change: MetadataChange,
-    pub(crate) from: ChangeOrigin,
+    pub(crate) origin: ChangeOrigin,
     pub(crate) deadline: Timestamp,
     pub(crate) not_before: Timestamp,
     /// The change is not validated while this proposal or an earlier one is pending.
     pub(crate) after: ProposalId,
-    pub(crate) again: bool,
+    pub(crate) is_retry: bool,
 }
 
 /// An outcome that is withheld until the shards have applied the change.
@@ -46,9 +46,9 @@ pub(crate) struct WithheldOutcome {
 /// Pending changes, grouped by stage.
 #[derive(Debug, Default)]
 pub(crate) struct PendingChanges {
-    pub(crate) waiting: VecDeque<Pending>,
-    pub(crate) proposed: BTreeMap<ProposalId, Pending>,
-    pub(crate) forwarded: BTreeMap<u64, (BrokerId, Pending)>,
+    pub(crate) waiting: VecDeque<PendingChange>,
+    pub(crate) proposed: BTreeMap<ProposalId, PendingChange>,
+    pub(crate) forwarded: BTreeMap<u64, (BrokerId, PendingChange)>,
     pub(crate) withheld: Vec<WithheldOutcome>,
     pub(crate) last_proposal: ProposalId,
     /// Commands that go to the quorum together, at the end of `advance_changes`.
@@ -56,7 +56,7 @@ pub(crate) struct PendingChanges {
     pub(crate) projection: Projection,
     pub(crate) deletions: RecentDeletions,
     /// The last proposal that raises the feature level for the higher limits.
-    pub(crate) raise: ProposalId,
+    pub(crate) level_proposal: ProposalId,
 }
 
 impl PendingChanges {

@@ -7,7 +7,7 @@ use millrace_model::{BrokerId, Timestamp};
 /// The probes in progress and their last results.
 #[derive(Debug)]
 pub(crate) struct PortProbes {
-    pub(crate) at: Timestamp,
+    pub(crate) next_probe_at: Timestamp,
     /// The brokers being probed, with at most one probe each.
     pub(crate) in_flight: BTreeSet<BrokerId>,
     /// The brokers whose last probe found them gone, so that each exit is logged once.
@@ -17,7 +17,7 @@ pub(crate) struct PortProbes {
 impl PortProbes {
     pub(crate) fn new(now: Timestamp) -> Self {
         Self {
-            at: now,
+            next_probe_at: now,
             in_flight: BTreeSet::new(),
             gone: BTreeSet::new(),
         }

@@ -175,7 +175,7 @@ fn catching_up_shows_the_current_topic_of_a_name() {
         world.run_to_completion(async move { client.catch_up().await.map_err(|it| it.code) })
     };
     request(&world, other, create("orders", 1, 1, 1)).unwrap();
-    world.cut(other);
+    world.isolate(other);
     let name = "orders".to_owned();
     request(&world, leader_id, ClusterRequest::DeleteTopic { name }).unwrap();
     request(&world, leader_id, create("orders", 2, 1, 1)).unwrap();
@@ -196,7 +196,7 @@ fn a_repeated_creation_does_not_recreate_a_deleted_topic() {
     let name = "orders".to_owned();
     request(&world, first, ClusterRequest::DeleteTopic { name }).unwrap();
     assert_eq!(creation(&world, 1), Err(ErrorCode::RequestTimedOut));
-    world.cut(first);
+    world.isolate(first);
     assert_eq!(creation(&world, 1), Err(ErrorCode::RequestTimedOut));
     assert_eq!(creation(&world, 2), Ok(CommandResult::Done));
 }
@@ -301,7 +301,7 @@ fn a_partitioned_leader_commits_nothing_and_catches_up_later() {
     for seed in 0..10 {
         let world = start_cluster(seed);
         let isolated = leader(&world);
-        world.cut(isolated);
+        world.isolate(isolated);
         let lost = request(&world, isolated, create("lost", 1, 1, 1));
         assert_eq!(lost, Err(ErrorCode::RequestTimedOut));
         let at = other_than(&world, isolated);
@@ -345,7 +345,7 @@ fn a_lagging_broker_installs_a_snapshot_and_its_shards_miss_nothing() {
     request(&world, lagging, create("deleted", 1, 2, 3)).unwrap();
     request(&world, lagging, create("grown", 2, 2, 3)).unwrap();
     wait_for_convergence(&world);
-    world.cut(lagging);
+    world.isolate(lagging);
     let at = *world.nodes.keys().find(|it| **it != lagging).unwrap();
     let name = "deleted".to_owned();
     request(&world, at, ClusterRequest::DeleteTopic { name }).unwrap();
@@ -521,7 +521,7 @@ fn a_peer_with_a_false_identity_changes_nothing() {
     ] {
         let request = millrace_replication::cluster::PeerRequest::MetadataChange {
             change: millrace_replication::cluster::MetadataChange::Command(command),
-            again: false,
+            is_retry: false,
         };
         let client = client.clone();
         let bytes = request.to_bytes().into();
@@ -599,7 +599,7 @@ fn seeds() -> std::ops::Range<u64> {
 /// Randomly kills, partitions and heals brokers under load. Acknowledged changes must survive.
 #[test]
 fn acknowledged_changes_are_never_lost() {
-    let mut answered_in_all = 0;
+    let mut total_acknowledged = 0;
     for seed in seeds() {
         let mut world = start_cluster(seed);
         let mut random = fastrand::Rng::with_seed(seed);
@@ -618,7 +618,7 @@ fn acknowledged_changes_are_never_lost() {
             world.advance(random.i64(0..30));
             match random.u8(0..3) {
                 0 => world.kill(victim),
-                1 => world.cut(victim),
+                1 => world.isolate(victim),
                 _ => {}
             }
             world.advance(random.i64(0..3_000));
@@ -638,11 +638,11 @@ fn acknowledged_changes_are_never_lost() {
                 "seed {seed}: {name}"
             );
         }
-        answered_in_all += acknowledged.len();
+        total_acknowledged += acknowledged.len();
     }
     assert!(
-        answered_in_all > 60,
-        "too few acknowledged changes: {answered_in_all}"
+        total_acknowledged > 60,
+        "too few acknowledged changes: {total_acknowledged}"
     );
 }
 
@@ -678,7 +678,7 @@ fn the_cluster_uses_the_defaults_of_the_leader() {
         request(&world, BrokerId(1), create("t", 1, 1, 3)),
         Ok(CommandResult::Done)
     );
-    let of_topic = |world: &World, at| {
+    let topic_settings = |world: &World, at| {
         let cluster = image(world, at);
         let topic = cluster.topic_by_name("t").cloned();
         topic.map(|topic| {
@@ -687,7 +687,7 @@ fn the_cluster_uses_the_defaults_of_the_leader() {
         })
     };
     world.until("every broker knows the defaults", |world| {
-        brokers().all(|at| of_topic(world, at) == Some((2, true)))
+        brokers().all(|at| topic_settings(world, at) == Some((2, true)))
     });
 
     // The next leader has a different configuration.
@@ -701,6 +701,6 @@ fn the_cluster_uses_the_defaults_of_the_leader() {
     world.kill(old);
     world.until("the defaults of the new leader", |world| {
         let mut survivors = world.nodes.keys();
-        survivors.all(|at| of_topic(world, *at) == Some((3, true)))
+        survivors.all(|at| topic_settings(world, *at) == Some((3, true)))
     });
 }

@@ -30,15 +30,15 @@ fn joinable_standalone(seed: u64) -> World {
     world
 }
 
-/// Returns whether broker 1 considers each other broker's metadata to be of its own founding.
+/// Returns whether broker `at` considers each other broker's metadata to be of its own founding.
 fn compare_clusters(world: &World, at: u32) -> Vec<(u32, bool)> {
     let client = world.nodes[&BrokerId(at)].client.clone();
-    let copies = world.run_to_completion(async move { client.compare_metadata().await });
-    let copies = copies.unwrap();
-    let own_claim = copies[0].1.unwrap().claim;
-    let others = copies[1..].iter();
+    let summaries = world.run_to_completion(async move { client.compare_metadata().await });
+    let summaries = summaries.unwrap();
+    let own_claim = summaries[0].1.unwrap().claim;
+    let others = summaries[1..].iter();
     others
-        .filter_map(|(id, copy)| Some((id.0, !own_claim.contradicts(&copy.as_ref()?.claim))))
+        .filter_map(|(id, summary)| Some((id.0, !own_claim.contradicts(&summary.as_ref()?.claim))))
         .collect()
 }
 

@@ -32,7 +32,7 @@ fn the_majority_of_brokers_keeps_serving_without_the_majority_of_voters() {
     join(&mut world, 5, &[1, 2, 3]);
     wait_until_serving(&world);
     assert_eq!(isolated(&world), [0; 0]);
-    world.cut(BrokerId(1));
-    world.cut(BrokerId(2));
+    world.isolate(BrokerId(1));
+    world.isolate(BrokerId(2));
     assert_eq!(isolated(&world), [1, 2]);
 }

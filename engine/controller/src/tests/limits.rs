@@ -35,7 +35,7 @@ fn topics_that_are_created_together_are_spread_and_share_their_commits() {
     assert!(world.nodes[&at].images.borrow().len() <= images + 10);
     let cluster = image(&world, at);
     for broker in cluster.brokers() {
-        assert_eq!(cluster.replicas_of(broker.id), 80);
+        assert_eq!(cluster.replica_count(broker.id), 80);
     }
 }
 

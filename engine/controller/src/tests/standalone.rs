@@ -7,7 +7,7 @@ use millrace_replication::cluster::{
 use millrace_storage::disk::memory::executor::LocalTasks;
 use millrace_storage::disk::{Disk, memory};
 
-use super::world::{World, create, metadata};
+use super::world::{World, create, metadata_dir};
 use crate::ControllerError;
 
 const BROKER: BrokerId = BrokerId(1);
@@ -203,7 +203,7 @@ fn a_directory_of_another_cluster_or_quorum_is_rejected() {
     assert!(
         matches!(
             rejected,
-            ControllerError::Rejected(_) | ControllerError::Cluster { .. }
+            ControllerError::Rejected(_) | ControllerError::ClusterIdMismatch { .. }
         ),
         "{rejected}"
     );
@@ -212,7 +212,7 @@ fn a_directory_of_another_cluster_or_quorum_is_rejected() {
     identity.has_peers = true;
     let rejected = world.open_as(identity).unwrap().err().unwrap();
     assert!(
-        matches!(rejected, ControllerError::Founders { .. }),
+        matches!(rejected, ControllerError::StandaloneAsInitialVoter { .. }),
         "{rejected}"
     );
 }
@@ -262,7 +262,7 @@ fn crash_at_each_startup_step(topics: u8) {
 fn metadata_from_before_the_first_release_is_rejected() {
     let mut world = World::new(1, 1);
     let disk = world.disks[&BROKER].clone();
-    let create_dir = async move { disk.create_dir_all(&metadata().join("logs")).await };
+    let create_dir = async move { disk.create_dir_all(&metadata_dir().join("logs")).await };
     LocalTasks::new(0).block_on(create_dir).unwrap().unwrap();
     for _ in 0..2 {
         let rejected = world.open(BROKER).unwrap().err().unwrap();
@@ -286,7 +286,7 @@ fn a_snapshot_truncates_the_metadata_log() {
             .unwrap();
     }
     world.kill(BROKER);
-    let snapshot = metadata().join("quorum/snapshot");
+    let snapshot = metadata_dir().join("quorum/snapshot");
     assert!(world.disks[&BROKER].content(&snapshot).is_ok());
     world.start(BROKER);
     assert_eq!(world.nodes[&BROKER].image().cluster.topics().len(), 120);

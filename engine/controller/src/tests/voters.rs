@@ -120,7 +120,10 @@ fn a_former_standalone_broker_does_not_bootstrap_another_quorum() {
     world.configure(BROKER_1, &[1, 2, 3]);
     let rejected = world.open(BROKER_1).unwrap().err().unwrap();
     assert!(rejected.to_string().contains("1@HOST:PORT"), "{rejected}");
-    assert!(matches!(rejected, ControllerError::Founders { .. }));
+    assert!(matches!(
+        rejected,
+        ControllerError::StandaloneAsInitialVoter { .. }
+    ));
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn a_cluster_member_does_not_start_standalone() {
     identity.has_peers = false;
     let rejected = world.open_as(identity).unwrap().err().unwrap();
     assert!(
-        matches!(&rejected, ControllerError::Others { others } if *others == [2]),
+        matches!(&rejected, ControllerError::MemberAsStandalone { others } if *others == [2]),
         "{rejected}"
     );
 }
@@ -319,24 +322,24 @@ fn a_change_that_would_lose_the_majority_is_rejected() {
 }
 
 #[test]
-fn a_journal_failure_fences_the_broker_and_its_partitions_fail_over() {
+fn a_metadata_log_failure_fences_the_broker_and_its_partitions_fail_over() {
     for seed in 0..6 {
         let world = start_cluster(seed);
-        let fails = match seed % 2 {
+        let failing_broker = match seed % 2 {
             0 => leader(&world),
             _ => other_than(&world, leader(&world)),
         };
-        let at = other_than(&world, fails);
+        let at = other_than(&world, failing_broker);
         request(&world, at, create("orders", 1, 6, 3)).unwrap();
         wait_for_convergence(&world);
-        world.disks[&fails].fail(Operation::Write, 0);
+        world.disks[&failing_broker].fail(Operation::Write, 0);
         let _ = request(&world, at, create("more", 2, 1, 2));
         world.until("the broker is fenced and leads no partition", |world| {
             let cluster = image(world, at);
-            cluster.broker(fails).unwrap().state == BrokerState::Fenced
+            cluster.broker(failing_broker).unwrap().state == BrokerState::Fenced
                 && leaders(&cluster)
                     .iter()
-                    .all(|it| it.is_some_and(|it| it != fails))
+                    .all(|it| it.is_some_and(|it| it != failing_broker))
         });
         assert_eq!(
             request(&world, at, create("after", 3, 1, 2)),
@@ -361,7 +364,7 @@ fn an_assignment_that_a_leader_replaces_does_not_permit_a_removal() {
     let mut world = start_cluster(1);
     let old_leader = leader(&world);
     request(&world, old_leader, create("kept", 1, 1, 3)).unwrap();
-    world.cut(old_leader);
+    world.isolate(old_leader);
     let client = world.nodes[&old_leader].client.clone();
     world.spawn(async move { client.request(create("replaced", 2, 1, 3)).await });
     world.advance(100);

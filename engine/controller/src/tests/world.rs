@@ -22,7 +22,7 @@ use millrace_replication::{Override, Rejection};
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 
-use crate::foundings::{EARLIER, emulates_legacy_version};
+use crate::foundings::{LEGACY_BROKERS, emulates_legacy_version};
 use crate::metadata_log::tests::advancing_clock;
 use crate::{
     Controller, ControllerClient, ControllerError, ControllerIdentity, DiskMetadataLog,
@@ -35,11 +35,11 @@ const NETWORK_MS: u64 = 2;
 pub(super) const CLUSTER: ClusterId = ClusterId([7; 16]);
 
 /// Returns the path of the metadata in a data directory.
-pub(super) fn metadata() -> PathBuf {
+pub(super) fn metadata_dir() -> PathBuf {
     PathBuf::from("/data/metadata")
 }
 
-pub(super) type Opened = Controller<DiskMetadataLog<MemoryDisk>, VirtualTime>;
+pub(super) type TestController = Controller<DiskMetadataLog<MemoryDisk>, VirtualTime>;
 
 /// A clock that advances only when [`World`] moves it.
 #[derive(Clone, Default)]
@@ -61,7 +61,7 @@ impl Time for VirtualTime {
         let clock = &self.0;
         let due = clock.now.get() + i64::try_from(duration.as_millis()).unwrap();
         let id = clock.next.replace(clock.next.get() + 1);
-        let _forgets = CancelOnDrop(clock, (due, id));
+        let _cancel_on_drop = CancelOnDrop(clock, (due, id));
         poll_fn(|cx| {
             if clock.now.get() >= due {
                 return Poll::Ready(());
@@ -90,7 +90,7 @@ impl Drop for CancelOnDrop<'_> {
 struct Network {
     running: RefCell<BTreeMap<BrokerId, ControllerClient>>,
     /// Brokers that are isolated from all others.
-    cut: RefCell<BTreeSet<BrokerId>>,
+    isolated: RefCell<BTreeSet<BrokerId>>,
     /// Pairs in which the first broker has not yet learned the address of the second.
     unknown_addresses: RefCell<BTreeSet<(BrokerId, BrokerId)>>,
     /// Whether hosts report closed ports.
@@ -101,7 +101,7 @@ struct Network {
 
 impl Network {
     fn reach(&self, from: BrokerId, to: BrokerId) -> Option<ControllerClient> {
-        let cut = self.cut.borrow();
+        let cut = self.isolated.borrow();
         let is_connected = !cut.contains(&from) && !cut.contains(&to);
         let is_connected = is_connected && !self.unknown_addresses.borrow().contains(&(from, to));
         is_connected.then(|| self.running.borrow().get(&to).cloned())?
@@ -129,7 +129,7 @@ impl PeerTransport for TestTransport {
         });
     }
 
-    fn claim(&self, claim: FoundingClaim) {
+    fn set_founding_claim(&self, claim: FoundingClaim) {
         self.claim.set(claim);
     }
 
@@ -163,7 +163,7 @@ impl PeerTransport for TestTransport {
     async fn is_gone(&self, broker: BrokerId) -> bool {
         self.time.sleep(Duration::from_millis(NETWORK_MS)).await;
         let network = &self.network;
-        let is_cut = network.cut.borrow().contains(&broker);
+        let is_cut = network.isolated.borrow().contains(&broker);
         network.reports_closed_ports.get()
             && !is_cut
             && !network.running.borrow().contains_key(&broker)
@@ -192,7 +192,7 @@ pub(super) struct World {
     pub(super) random: fastrand::Rng,
     voters: Vec<BrokerId>,
     /// Configured voter lists that differ from the initial voters.
-    lists: BTreeMap<BrokerId, Vec<BrokerId>>,
+    configured_voters: BTreeMap<BrokerId, Vec<BrokerId>>,
     /// The topic defaults of brokers that are opened from now on.
     pub(super) topic_defaults: Vec<Override>,
     network: Rc<Network>,
@@ -212,7 +212,7 @@ impl World {
             nodes: BTreeMap::new(),
             random: fastrand::Rng::with_seed(seed),
             voters,
-            lists: BTreeMap::new(),
+            configured_voters: BTreeMap::new(),
             topic_defaults: Vec::new(),
             network: Rc::default(),
             wire: LocalTasks::new(seed),
@@ -229,11 +229,11 @@ impl World {
     /// Configures a broker as a cluster member with these voters.
     pub(super) fn configure(&mut self, id: BrokerId, voters: &[u32]) {
         let voters = voters.iter().copied().map(BrokerId).collect();
-        self.lists.insert(id, voters);
+        self.configured_voters.insert(id, voters);
     }
 
     pub(super) fn identity(&mut self, id: BrokerId) -> ControllerIdentity {
-        let configured = self.lists.get(&id).cloned();
+        let configured = self.configured_voters.get(&id).cloned();
         let has_peers = configured.is_some() || self.voters.len() > 1;
         let voters = configured.unwrap_or_else(|| match self.voters.len() {
             1 => Vec::new(),
@@ -248,7 +248,7 @@ impl World {
             broker: id,
             cluster: CLUSTER,
             incarnation: IncarnationId(self.random.u128(..).to_le_bytes()),
-            clean_from: self.clean.get(&id).copied(),
+            clean_shutdown_epoch: self.clean.get(&id).copied(),
             has_peers,
             has_logs: false,
             voters,
@@ -261,7 +261,7 @@ impl World {
             }],
             shards: 1,
             topic_defaults: self.topic_defaults.clone(),
-            own_replicas: 1,
+            internal_replicas: 1,
             rebalance: Rebalance::default(),
             quorum: QuorumSettings {
                 entries_per_snapshot: 40,
@@ -274,7 +274,7 @@ impl World {
     }
 
     /// Opens a controller. An injected disk fault may interrupt it.
-    pub(super) fn open(&mut self, id: BrokerId) -> Option<Result<Opened, ControllerError>> {
+    pub(super) fn open(&mut self, id: BrokerId) -> Option<Result<TestController, ControllerError>> {
         let identity = self.identity(id);
         self.open_as(identity)
     }
@@ -282,14 +282,21 @@ impl World {
     pub(super) fn open_as(
         &mut self,
         identity: ControllerIdentity,
-    ) -> Option<Result<Opened, ControllerError>> {
+    ) -> Option<Result<TestController, ControllerError>> {
         self.incarnations += 1;
         let (disk, time) = (self.disks[&identity.broker].clone(), self.time.clone());
         let epoch = LeaderEpoch(self.incarnations);
         let tasks = LocalTasks::new(self.random.u64(..));
         let opened = tasks.block_on(async move {
-            Controller::open_on_disk(disk, &metadata(), epoch, advancing_clock, identity, time)
-                .await
+            Controller::open_on_disk(
+                disk,
+                &metadata_dir(),
+                epoch,
+                advancing_clock,
+                identity,
+                time,
+            )
+            .await
         });
         tasks.kill_all();
         opened.ok()
@@ -304,11 +311,11 @@ impl World {
         self.run(id, controller);
     }
 
-    pub(super) fn run(&mut self, id: BrokerId, controller: Opened) {
+    pub(super) fn run(&mut self, id: BrokerId, controller: TestController) {
         let tasks = LocalTasks::new(self.random.u64(..));
         let client = controller.client();
         let images = Rc::new(RefCell::new(vec![controller.published()]));
-        let line = TestTransport {
+        let transport = TestTransport {
             from: id,
             claim: Cell::default(),
             network: Rc::clone(&self.network),
@@ -326,7 +333,7 @@ impl World {
         tasks.spawn(async move {
             controller
                 .run(
-                    line,
+                    transport,
                     async |published: Published| {
                         // Shards apply an image with a delay, during which the controller continues.
                         time.sleep(Duration::from_millis(1)).await;
@@ -379,15 +386,15 @@ impl World {
     }
 
     /// Sets whether the broker behaves like a release that predates foundings.
-    pub(super) fn set_legacy_version(&self, id: BrokerId, is_earlier: bool) {
-        EARLIER.with_borrow_mut(|earlier| match is_earlier {
+    pub(super) fn set_legacy_version(&self, id: BrokerId, is_legacy: bool) {
+        LEGACY_BROKERS.with_borrow_mut(|earlier| match is_legacy {
             true => earlier.insert(id),
             false => earlier.remove(&id),
         });
     }
 
-    pub(super) fn cut(&self, id: BrokerId) {
-        self.network.cut.borrow_mut().insert(id);
+    pub(super) fn isolate(&self, id: BrokerId) {
+        self.network.isolated.borrow_mut().insert(id);
     }
 
     /// Hides one broker's address from another, which still receives its messages.
@@ -399,7 +406,7 @@ impl World {
     }
 
     pub(super) fn heal(&self) {
-        self.network.cut.borrow_mut().clear();
+        self.network.isolated.borrow_mut().clear();
     }
 
     /// Advances time.

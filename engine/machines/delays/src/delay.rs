@@ -77,11 +77,11 @@ impl Delay {
     /// Returns the due time. It is 0 without a delay, so that such records keep their order
     /// regardless of the clock.
     #[must_use]
-    pub const fn due(self, appended: Timestamp) -> Timestamp {
+    pub const fn due(self, append_time: Timestamp) -> Timestamp {
         match self {
             Self::None => Timestamp(0),
             Self::At(due) => due,
-            Self::After(millis) => Timestamp(appended.0.saturating_add(millis)),
+            Self::After(millis) => Timestamp(append_time.0.saturating_add(millis)),
         }
     }
 }

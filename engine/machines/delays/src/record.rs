@@ -39,13 +39,13 @@ impl WaitingRecord {
     /// [`DelayError`] if its delay header is invalid.
     pub fn new(
         record: &Record<'_>,
-        appended: Timestamp,
+        append_time: Timestamp,
         codec: Compression,
     ) -> Result<Self, DelayError> {
         let delay = Delay::from_headers(record)?;
         let due = delay.due(match is_planted(Planted::DelayFromCreateTime) {
             true => record.timestamp,
-            false => appended,
+            false => append_time,
         });
         let timestamp = match delay {
             Delay::None => record.timestamp,

@@ -26,7 +26,7 @@ pub struct Schedule {
     /// Whether everything due was delivered after the last input.
     is_drained: bool,
     /// The append time of the last input.
-    appended: Timestamp,
+    append_time: Timestamp,
 }
 
 /// Consecutive batches of the waiting log, from [`Schedule::next_ticket`].
@@ -39,7 +39,7 @@ pub struct Input {
     /// Their stored size or the weight of their records, whichever is greater.
     pub cost: usize,
     /// The append time of the last batch.
-    pub appended: Timestamp,
+    pub append_time: Timestamp,
 }
 
 /// Bytes of memory, by use.
@@ -87,7 +87,7 @@ impl Schedule {
             recent: Recent::default(),
             runs,
             is_drained: false,
-            appended: Timestamp(0),
+            append_time: Timestamp(0),
         }
     }
 
@@ -101,7 +101,7 @@ impl Schedule {
         let is_new = |key: Key| key.ticket >= from && !self.cursor.contains(key);
         input.records.retain(|record| is_new(record.key()));
         self.recent.add(from, input.cost, input.records);
-        (self.appended, self.is_drained) = (input.appended, false);
+        (self.append_time, self.is_drained) = (input.append_time, false);
     }
 
     /// Adds the page of a run from [`Schedule::pages_to_load`]. `None` skips a lost page.
@@ -284,7 +284,7 @@ impl Schedule {
         Backlog {
             records: self.runs.records + self.recent.iter().len() as u64,
             bytes: self.runs.bytes + self.recent.bytes() as u64,
-            next_due: self.first_key().map(|key| key.due.max(self.appended)),
+            next_due: self.first_key().map(|key| key.due.max(self.append_time)),
         }
     }
 

@@ -88,13 +88,13 @@ impl SortedSpill {
         let rest = &records[delivered..];
         let head = rest.first()?.key();
         let page = self.starts.partition_point(|start| *start <= delivered) - 1;
-        let small = |n: usize| u32::try_from(n).expect("a run is far below 4 GiB");
+        let to_u32 = |n: usize| u32::try_from(n).expect("a run is far below 4 GiB");
         Some(Run {
             head,
             page: first_page.plus(page as u64),
             end: first_page.plus(self.starts.len() as u64),
-            records: small(rest.len()),
-            bytes: small(rest.iter().map(|record| record.bytes().len()).sum()),
+            records: to_u32(rest.len()),
+            bytes: to_u32(rest.iter().map(|record| record.bytes().len()).sum()),
         })
     }
 }

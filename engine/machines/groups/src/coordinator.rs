@@ -21,8 +21,8 @@ use crate::responses::GroupResponses;
 use crate::share::{ShareGroup, ShareRecord};
 use crate::{
     Client, CommitOffset, CommittedOffset, ConsumerHeartbeat, DescribedOffset, Effect,
-    FetchOffsets, GroupRecord, GroupSettings, GroupType, Input, JoinGroup, LeaveGroup, LogBatch,
-    OwnSettings, RecordError, Request, Response, Ticket, TopicsImage,
+    FetchOffsets, GroupOverrides, GroupRecord, GroupSettings, GroupType, Input, JoinGroup,
+    LeaveGroup, LogBatch, RecordError, Request, Response, Ticket, TopicsImage,
 };
 
 /// Interval between checks for expired offsets, Kafka's `offsets.retention.check.interval.ms`. It
@@ -38,7 +38,7 @@ const EXPIRY_CHECK_INTERVAL_MS: i64 = 600_000;
 pub struct Coordinator {
     settings: GroupSettings,
     /// The effective settings of groups that have overrides.
-    own_settings: BTreeMap<String, GroupSettings>,
+    group_settings: BTreeMap<String, GroupSettings>,
     topics: Arc<TopicsImage>,
     ids: MemberIds,
     groups: BTreeMap<String, Group>,
@@ -82,7 +82,7 @@ impl Coordinator {
     pub fn new(settings: GroupSettings, seed: u64) -> Self {
         Self {
             settings,
-            own_settings: BTreeMap::new(),
+            group_settings: BTreeMap::new(),
             topics: Arc::new(TopicsImage::default()),
             ids: MemberIds::new(seed),
             groups: BTreeMap::new(),
@@ -101,11 +101,11 @@ impl Coordinator {
     pub fn configure(
         &mut self,
         settings: GroupSettings,
-        overrides: &BTreeMap<String, OwnSettings>,
+        overrides: &BTreeMap<String, GroupOverrides>,
     ) {
         self.settings = settings;
         let overrides = overrides.iter();
-        self.own_settings = overrides
+        self.group_settings = overrides
             .map(|(group, overrides)| (group.clone(), self.settings.with(overrides)))
             .collect();
     }
@@ -253,7 +253,7 @@ impl Coordinator {
                 .respond_when_durable(&name, ticket, Response::failed(code), effects);
             return;
         }
-        let in_group = |members: &Self| members.groups.contains_key(&name);
+        let group_exists = |coordinator: &Self| coordinator.groups.contains_key(&name);
         match request {
             Request::ShareHeartbeat(_) | Request::Share { .. } => {
                 self.share_request(now, &name, ticket, client, request, effects)
@@ -286,10 +286,10 @@ impl Coordinator {
                 self.responses
                     .respond_after_all(ticket, Response::Listed(list), effects);
             }
-            Request::Sync(_) | Request::Heartbeat(_) if !in_group(self) => {
+            Request::Sync(_) | Request::Heartbeat(_) if !group_exists(self) => {
                 self.fail(&name, ticket, ErrorCode::UnknownMemberId, effects);
             }
-            _ if !in_group(self) => {
+            _ if !group_exists(self) => {
                 self.fail(&name, ticket, ErrorCode::GroupIdNotFound, effects);
             }
             Request::Sync(sync) => self.with_group(now, &name, effects, |group, context| {
@@ -510,7 +510,7 @@ impl Coordinator {
         };
         let mut context = GroupContext {
             now,
-            settings: self.own_settings.get(name).unwrap_or(&self.settings),
+            settings: self.group_settings.get(name).unwrap_or(&self.settings),
             topics: &self.topics,
             ids: &mut self.ids,
             records: Vec::new(),

@@ -157,10 +157,10 @@ impl Group {
         partitions: Vec<(String, u32)>,
     ) -> Result<Vec<ErrorCode>, Failure> {
         self.members.check_delete_offsets()?;
-        let is_read = self.members.subscription();
+        let is_subscribed = self.members.subscription();
         let mut results = Vec::with_capacity(partitions.len());
         for (topic, partition) in partitions {
-            if is_read(&topic) {
+            if is_subscribed(&topic) {
                 results.push(ErrorCode::GroupSubscribedToTopic);
                 continue;
             }
@@ -202,11 +202,11 @@ impl Group {
     /// Deletes expired offsets, and the group itself if nothing remains.
     pub(crate) fn expire(&mut self, context: &mut GroupContext<'_>) {
         if let Some(expiry) = self.members.expiry() {
-            let is_read = self.members.subscription();
+            let is_subscribed = self.members.subscription();
             let retention_ms = context.settings.offsets_retention_ms;
             let tombstones =
                 self.offsets
-                    .expire(&self.name, context.now, retention_ms, expiry, is_read);
+                    .expire(&self.name, context.now, retention_ms, expiry, is_subscribed);
             context.records.extend(tombstones);
         }
         if self.offsets.is_empty() && self.members.is_empty() {

@@ -66,4 +66,4 @@ pub use response::{
     ConsumerAssignment, DescribedGroup, DescribedMember, DescribedOffset, Failure, GroupState,
     GroupType, JoinedGroup, JoinedMember, ListedGroup, Response,
 };
-pub use settings::{AssignorName, GroupSettings, MigrationPolicy, OwnSettings};
+pub use settings::{AssignorName, GroupOverrides, GroupSettings, MigrationPolicy};

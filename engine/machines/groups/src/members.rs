@@ -72,9 +72,9 @@ impl Members {
     pub(crate) fn loaded(&mut self, context: &mut GroupContext<'_>) {
         match self {
             Self::Streams(group) => group.loaded(context),
-            Self::Classic(group) => group.loaded(context),
+            Self::Classic(group) => group.handle_loaded(context),
             Self::Consumer(group) => {
-                group.started(&context.consumer_context());
+                group.start_timers(&context.consumer_context());
                 context
                     .records
                     .extend(group.topics_changed(&context.consumer_context()));
@@ -108,7 +108,7 @@ impl Members {
     pub(crate) fn withdrawn(&mut self, context: &GroupContext<'_>, ticket: Ticket) {
         match self {
             Self::Streams(_) => {}
-            Self::Classic(group) => group.withdrawn(context.now, ticket),
+            Self::Classic(group) => group.handle_withdrawal(context.now, ticket),
             // Consumer-protocol groups never hold requests.
             Self::Consumer(_) => {}
         }
@@ -458,9 +458,9 @@ impl Members {
         if let Self::Consumer(group) = self
             && group.should_downgrade(&request_context)
         {
-            let (plain, tombstones) = group.to_classic(&request_context);
+            let (exported, tombstones) = group.to_classic(&request_context);
             context.records.extend(tombstones);
-            let classic = ClassicGroup::from_exported(group.name(), plain, context);
+            let classic = ClassicGroup::from_exported(group.name(), exported, context);
             *self = Self::Classic(Box::new(classic));
         }
     }

@@ -16,7 +16,7 @@
 //!
 //! Deleting an offset also deletes the partition's pending offsets. An ordinary tombstone records
 //! this, even if the offset was only pending, and a later marker then has no effect. Offsets staged
-//! after the tombstone count again.
+//! after the tombstone take effect again.
 //!
 //! **Limits:** one offset per producer and partition, for up to [`MAX_PRODUCERS`] producers. Each
 //! is pending for at most the duration of its transaction.
@@ -49,7 +49,7 @@ pub(crate) enum PendingEffect {
     Effective,
 }
 
-/// A pending offset. `rank` is its position among the partition's offsets with the same standing.
+/// A pending offset. `rank` is its position among the partition's offsets with the same effect.
 pub(crate) struct PendingOffset<'a> {
     pub(crate) topic: &'a str,
     pub(crate) partition: u32,
@@ -64,7 +64,7 @@ struct PartitionPending {
     /// The latest offset of each producer, in log order.
     staged: Vec<(Producer, OffsetValue)>,
     /// The number of leading entries that are [`PendingEffect::Superseded`].
-    overtaken: usize,
+    superseded_count: usize,
 }
 
 /// A group's pending offsets, indexed by partition and by producer.
@@ -89,21 +89,21 @@ impl Pending {
             return;
         }
         let partitions = self.by_topic.entry(topic.to_owned()).or_default();
-        let line = partitions.entry(partition).or_default();
-        line.take(producer.id);
-        line.staged.push((producer, value));
-        let of_producer = self.by_producer.entry(producer.id).or_insert_with(|| {
+        let pending = partitions.entry(partition).or_default();
+        pending.take(producer.id);
+        pending.staged.push((producer, value));
+        let producer_partitions = self.by_producer.entry(producer.id).or_insert_with(|| {
             self.changed.push(producer.id);
             BTreeSet::new()
         });
-        of_producer.insert((topic.to_owned(), partition));
+        producer_partitions.insert((topic.to_owned(), partition));
     }
 
     /// Marks a partition's pending offsets as superseded by a non-transactional commit.
     pub(crate) fn supersede(&mut self, topic: &str, partition: u32) {
         let partitions = self.by_topic.get_mut(topic);
-        if let Some(line) = partitions.and_then(|partitions| partitions.get_mut(&partition)) {
-            line.overtaken = line.staged.len();
+        if let Some(pending) = partitions.and_then(|partitions| partitions.get_mut(&partition)) {
+            pending.superseded_count = pending.staged.len();
         }
     }
 
@@ -115,16 +115,16 @@ impl Pending {
     ) -> Vec<(String, u32, OffsetValue)> {
         let mut committed = Vec::new();
         for (topic, partition) in self.by_producer.remove(&producer).unwrap_or_default() {
-            let line = self.partition_mut(&topic, partition);
-            let Some((at, effect, value)) = line.take(producer) else {
+            let pending = self.partition_mut(&topic, partition);
+            let Some((at, effect, value)) = pending.take(producer) else {
                 continue;
             };
-            let is_ahead =
+            let is_effective =
                 effect == PendingEffect::Effective || is_planted(Planted::MarkerOverridesCommit);
-            let counts =
+            let is_commit =
                 result == TransactionResult::Commit || is_planted(Planted::AbortedOffsetsCount);
-            if is_ahead && counts {
-                line.overtaken = at;
+            if is_effective && is_commit {
+                pending.superseded_count = at;
                 committed.push((topic.clone(), partition, value));
             }
             self.remove_if_empty(&topic, partition);
@@ -138,17 +138,17 @@ impl Pending {
         let Some(partitions) = self.by_topic.get_mut(topic) else {
             return false;
         };
-        let Some(line) = partitions.remove(&partition) else {
+        let Some(pending) = partitions.remove(&partition) else {
             return false;
         };
         if partitions.is_empty() {
             self.by_topic.remove(topic);
         }
         let key = (topic.to_owned(), partition);
-        for (producer, _) in line.staged {
-            if let Some(of_producer) = self.by_producer.get_mut(&producer.id) {
-                of_producer.remove(&key);
-                if of_producer.is_empty() {
+        for (producer, _) in pending.staged {
+            if let Some(producer_partitions) = self.by_producer.get_mut(&producer.id) {
+                producer_partitions.remove(&key);
+                if producer_partitions.is_empty() {
                     self.by_producer.remove(&producer.id);
                     self.changed.push(producer.id);
                 }
@@ -165,17 +165,17 @@ impl Pending {
         })
     }
 
-    /// Iterates over the offsets with this standing, ordered by topic and partition, then in log
+    /// Iterates over the offsets with this effect, ordered by topic and partition, then in log
     /// order.
     pub(crate) fn iter(&self, effect: PendingEffect) -> impl Iterator<Item = PendingOffset<'_>> {
         self.partitions().flat_map(move |(topic, partition)| {
-            let line = &self.by_topic[topic][&partition];
-            let (superseded, effective) = line.staged.split_at(line.overtaken);
-            let of_effect = match effect {
+            let pending = &self.by_topic[topic][&partition];
+            let (superseded, effective) = pending.staged.split_at(pending.superseded_count);
+            let offsets = match effect {
                 PendingEffect::Superseded => superseded,
                 PendingEffect::Effective => effective,
             };
-            let ranked = of_effect.iter().enumerate();
+            let ranked = offsets.iter().enumerate();
             ranked.map(move |(rank, (producer, value))| PendingOffset {
                 topic,
                 partition,
@@ -199,17 +199,20 @@ impl Pending {
         producer: Producer,
         value: &OffsetValue,
     ) -> bool {
-        self.partition(topic, partition).is_some_and(|line| {
-            let mut staged = line.staged.iter();
+        self.partition(topic, partition).is_some_and(|pending| {
+            let mut staged = pending.staged.iter();
             staged.any(|(owner, staged)| *owner == producer && staged == value)
         })
     }
 
     /// Returns whether `producer` may stage an offset for the partition.
     pub(crate) fn has_capacity(&self, topic: &str, partition: u32, producer: Producer) -> bool {
-        self.partition(topic, partition).is_none_or(|line| {
-            line.staged.len() < MAX_PRODUCERS
-                || line.staged.iter().any(|(owner, _)| owner.id == producer.id)
+        self.partition(topic, partition).is_none_or(|pending| {
+            pending.staged.len() < MAX_PRODUCERS
+                || pending
+                    .staged
+                    .iter()
+                    .any(|(owner, _)| owner.id == producer.id)
         })
     }
 
@@ -223,8 +226,8 @@ impl Pending {
 
     fn partition_mut(&mut self, topic: &str, partition: u32) -> &mut PartitionPending {
         let partitions = self.by_topic.get_mut(topic);
-        let line = partitions.and_then(|partitions| partitions.get_mut(&partition));
-        line.expect("a staged offset has a pending entry")
+        let pending = partitions.and_then(|partitions| partitions.get_mut(&partition));
+        pending.expect("a staged offset has a pending entry")
     }
 
     fn remove_if_empty(&mut self, topic: &str, partition: u32) {
@@ -235,15 +238,15 @@ impl Pending {
 }
 
 impl PartitionPending {
-    /// Removes a producer's staged offset and returns it with its index and standing.
+    /// Removes a producer's staged offset and returns it with its index and effect.
     fn take(&mut self, producer: ProducerId) -> Option<(usize, PendingEffect, OffsetValue)> {
         let at = self
             .staged
             .iter()
             .position(|(owner, _)| owner.id == producer)?;
         let (_, value) = self.staged.remove(at);
-        if at < self.overtaken {
-            self.overtaken -= 1;
+        if at < self.superseded_count {
+            self.superseded_count -= 1;
             return Some((at, PendingEffect::Superseded, value));
         }
         Some((at, PendingEffect::Effective, value))

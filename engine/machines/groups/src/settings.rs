@@ -68,7 +68,7 @@ pub struct GroupSettings {
 
 /// A group's overrides of the broker's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OwnSettings {
+pub struct GroupOverrides {
     /// The `streams.*` settings.
     pub streams: StreamsOverrides,
     /// `consumer.session.timeout.ms`.
@@ -82,7 +82,7 @@ pub struct OwnSettings {
 impl GroupSettings {
     /// Returns these settings with a group's overrides applied.
     #[must_use]
-    pub(crate) fn with(&self, overrides: &OwnSettings) -> Self {
+    pub(crate) fn with(&self, overrides: &GroupOverrides) -> Self {
         let session = overrides.session_timeout_ms;
         let interval = overrides.heartbeat_interval_ms;
         Self {

@@ -1,22 +1,22 @@
 //! Estimates the size of a write before any state changes. The log would reject an oversized write
 //! on every retry, so the request is rejected instead.
 //!
-//! The estimates are slightly generous upper bounds. [`FIELDS`] covers the fixed-size fields of a
+//! The estimates are slightly generous upper bounds. [`RECORD_OVERHEAD`] covers the fixed-size fields of a
 //! record or member, including the batch's per-record overhead.
 
 use crate::{Client, CommitOffset, GroupSettings};
 
 /// Upper bound on the fixed-size fields and framing of one record, or of one member in a group
 /// record.
-const FIELDS: usize = 96;
+const RECORD_OVERHEAD: usize = 96;
 
 /// Upper bound on the batch header plus the fields of a group record other than its members.
-const BATCH: usize = 256;
+const BATCH_OVERHEAD: usize = 256;
 
 impl GroupSettings {
     /// Returns whether records of this size fit in one batch of the log.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
-        bytes + BATCH <= self.max_write_bytes
+        bytes + BATCH_OVERHEAD <= self.max_write_bytes
     }
 }
 
@@ -24,7 +24,10 @@ impl CommitOffset {
     /// Returns an upper bound on the size of the commit's records.
     pub(crate) fn max_bytes(&self) -> usize {
         let sizes = self.offsets.iter().map(|offset| {
-            FIELDS + self.group.len() + offset.topic.len() + offset.committed.metadata.len()
+            RECORD_OVERHEAD
+                + self.group.len()
+                + offset.topic.len()
+                + offset.committed.metadata.len()
         });
         sizes.sum()
     }
@@ -43,7 +46,7 @@ pub(crate) fn max_bytes_of_member(
         client.id.as_str(),
         client.host.as_str(),
     ];
-    FIELDS + names.map(str::len).iter().sum::<usize>() + blob_lens.iter().sum::<usize>()
+    RECORD_OVERHEAD + names.map(str::len).iter().sum::<usize>() + blob_lens.iter().sum::<usize>()
 }
 
 #[cfg(test)]
@@ -104,7 +107,7 @@ mod tests {
                 }),
             })
             .collect();
-        assert!(batch_len(&records) <= commit.max_bytes() + BATCH);
+        assert!(batch_len(&records) <= commit.max_bytes() + BATCH_OVERHEAD);
     }
 
     #[test]
@@ -144,6 +147,6 @@ mod tests {
             group: "a-group".to_owned(),
             value: Some(value),
         };
-        assert!(batch_len(&[record]) <= max + BATCH);
+        assert!(batch_len(&[record]) <= max + BATCH_OVERHEAD);
     }
 }

@@ -40,7 +40,7 @@ impl Request {
             1..=MAX_NAME_LEN => {}
             _ => return Err(ErrorCode::InvalidGroupId),
         }
-        if !self.has_short_names() {
+        if !self.fields_fit_in_record() {
             return Err(ErrorCode::InvalidRequest);
         }
         match self {
@@ -78,7 +78,7 @@ impl Request {
     }
 
     /// Returns whether every field that may be stored fits in a record.
-    fn has_short_names(&self) -> bool {
+    fn fields_fit_in_record(&self) -> bool {
         let fits = |name: &String| name.len() <= MAX_NAME_LEN;
         let all_fit =
             |names: &[&Option<String>]| names.iter().all(|name| name.as_ref().is_none_or(fits));

@@ -98,14 +98,14 @@ impl World {
     fn step(&mut self) {
         match self.rng.u8(0..100) {
             0..8 if self.clients.len() < CLIENTS => self.add_client(),
-            0..60 => self.any(|world, at| world.beat(at, true)),
-            60..68 => self.any(|world, at| world.beat(at, false)),
-            68..74 => self.any(|world, at| {
+            0..60 => self.with_random_client(|world, at| world.send_request(at, true)),
+            60..68 => self.with_random_client(|world, at| world.send_request(at, false)),
+            68..74 => self.with_random_client(|world, at| {
                 let slow = world.rng.bool();
                 world.clients.get_mut(&at).unwrap().is_slow = slow;
             }),
-            74..77 => self.any(Self::leave),
-            77..79 => self.any(|world, at| {
+            74..77 => self.with_random_client(Self::leave),
+            77..79 => self.with_random_client(|world, at| {
                 world.clients.remove(&at);
             }),
             79..83 => {
@@ -119,7 +119,7 @@ impl World {
                 };
                 self.set_topic(name, partitions);
             }
-            83..88 => self.any(|world, at| {
+            83..88 => self.with_random_client(|world, at| {
                 let (topics, regex) = world.subscription();
                 let client = world.clients.get_mut(&at).unwrap();
                 client.needs_full_heartbeat = true;
@@ -130,7 +130,7 @@ impl World {
             88..90 => self.restart(),
             _ => {
                 let ms = self.rng.i64(0..200);
-                self.pass(ms);
+                self.advance_time(ms);
             }
         }
         self.check_safety();
@@ -142,14 +142,14 @@ impl World {
         for round in 0.. {
             let clients: Vec<usize> = self.clients.keys().copied().collect();
             for at in clients {
-                self.beat(at, true);
+                self.send_request(at, true);
                 self.check_safety();
             }
             if self.has_converged() {
                 break;
             }
             assert!(round < ROUNDS, "not settled: {:?}", self.group);
-            self.pass(ROUND_MS);
+            self.advance_time(ROUND_MS);
             self.check_safety();
         }
     }
@@ -251,7 +251,7 @@ impl World {
         )
     }
 
-    fn any(&mut self, action: impl FnOnce(&mut Self, usize)) {
+    fn with_random_client(&mut self, action: impl FnOnce(&mut Self, usize)) {
         let clients: Vec<usize> = self.clients.keys().copied().collect();
         if let Some(at) = self.rng.choice(clients) {
             action(self, at);
@@ -259,7 +259,7 @@ impl World {
     }
 
     /// Sends one request from a client. The response may be lost.
-    fn beat(&mut self, at: usize, is_delivered: bool) {
+    fn send_request(&mut self, at: usize, is_delivered: bool) {
         let client = self.clients.get_mut(&at).unwrap();
         if !client.is_slow || (!self.is_finished && self.rng.u8(0..20) == 0) {
             client.owned = client.owned.intersection(&client.assigned);
@@ -309,7 +309,7 @@ impl World {
                 client.epoch = Some(member_epoch);
                 if let Some(assignment) = assignment {
                     client.assigned = Partitions::from_list(&assignment);
-                    client.take();
+                    client.adopt_assignment();
                 }
                 if client.owned.is_subset(&client.assigned) {
                     client.owned = client.assigned.clone();
@@ -334,7 +334,7 @@ impl World {
             can_wait: true,
         };
         let response =
-            self.call(|group, context| unrecorded(group.heartbeat_classic(context, &request)));
+            self.call(|group, context| without_records(group.heartbeat_classic(context, &request)));
         let client = self.clients.get_mut(&at).unwrap();
         match response {
             Err(failure) if is_delivered => client.reset_membership(&failure, at),
@@ -370,9 +370,10 @@ impl World {
             reason: None,
         };
         self.created += 1;
-        let fresh = format!("c{}", self.created);
-        let reply = self
-            .call(|group, context| group.join_classic(context, &Client::default(), &join, &fresh));
+        let new_member = format!("c{}", self.created);
+        let reply = self.call(|group, context| {
+            group.join_classic(context, &Client::default(), &join, &new_member)
+        });
         let client = self.clients.get_mut(&at).unwrap();
         if !is_delivered {
             return;
@@ -394,7 +395,7 @@ impl World {
             protocol_name: joined.protocol_name,
             assignments: Vec::new(),
         };
-        let reply = self.call(|group, context| unrecorded(group.sync_classic(context, &sync)));
+        let reply = self.call(|group, context| without_records(group.sync_classic(context, &sync)));
         let assignment = reply.map(|response| match response {
             Response::Synced { assignment, .. } => self.parse(&assignment),
             other => panic!("{other:?}"),
@@ -403,7 +404,7 @@ impl World {
         match assignment {
             Ok(assignment) => {
                 client.assigned = assignment;
-                client.take();
+                client.adopt_assignment();
                 // A cooperative consumer rejoins after revoking. This one revokes on its next
                 // heartbeat.
                 if client.owned.is_subset(&client.assigned) {
@@ -484,7 +485,7 @@ impl World {
         self.change(ConsumerGroup::topics_changed);
     }
 
-    fn pass(&mut self, ms: i64) {
+    fn advance_time(&mut self, ms: i64) {
         self.now.0 += ms;
         let due = self.group.next_deadline().is_some_and(|at| at <= self.now);
         let before = self.group.members().len();
@@ -505,7 +506,7 @@ impl World {
         assert_eq!(group.records(), self.group.records());
         self.group = group;
         self.change(|group, context| {
-            group.started(context);
+            group.start_timers(context);
             group.topics_changed(context)
         });
     }
@@ -541,7 +542,7 @@ impl World {
 
 impl ModelClient {
     /// Adopts the new assignment, and keeps reading other partitions until they are revoked.
-    fn take(&mut self) {
+    fn adopt_assignment(&mut self) {
         if !self.is_slow {
             self.owned = self.owned.intersection(&self.assigned);
         }
@@ -572,7 +573,7 @@ impl ModelClient {
     }
 }
 
-fn unrecorded(response: Result<Response, Failure>) -> Result<Outcome, Failure> {
+fn without_records(response: Result<Response, Failure>) -> Result<Outcome, Failure> {
     response.map(|response| Outcome {
         response,
         records: Vec::new(),

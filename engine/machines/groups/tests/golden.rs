@@ -235,9 +235,9 @@ fn records_match_golden_bytes() {
         assert_eq!(hex(&actual), hex(&unhex(value)), "{record:?}");
         let read = GroupRecord::decode(&encoded.key, Some(&actual)).unwrap();
         assert_eq!(read, record);
-        let removed = GroupRecord::decode(&encoded.key, None).unwrap();
-        assert_eq!(removed.encode().value, None);
-        assert_eq!(removed.encode().key, encoded.key);
+        let tombstone = GroupRecord::decode(&encoded.key, None).unwrap();
+        assert_eq!(tombstone.encode().value, None);
+        assert_eq!(tombstone.encode().key, encoded.key);
     }
 }
 
@@ -254,9 +254,9 @@ fn values_of_other_versions_are_read() {
     };
     let oldest = read("0000 000000000000002a 0004 6e6f7465 00000000000003e8").unwrap();
     assert_eq!(oldest.committed.offset, ClientOffset(42));
-    let mark = read("0000 fffffffffffffffe 0000 00000000000003e8").unwrap();
-    assert_eq!(mark.committed.offset, ClientOffset(-2));
-    assert_eq!(mark.committed.offset.offset(), None);
+    let negative = read("0000 fffffffffffffffe 0000 00000000000003e8").unwrap();
+    assert_eq!(negative.committed.offset, ClientOffset(-2));
+    assert_eq!(negative.committed.offset.offset(), None);
     // The compact encoding with an unknown tagged field.
     let newest = "0004 000000000000002a 00000005 05 6e6f7465 00000000000003e8 01 07 02 ffff";
     assert_eq!(

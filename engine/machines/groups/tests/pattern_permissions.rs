@@ -86,13 +86,13 @@ impl Fixture {
         self.group = ConsumerGroup::new("g");
         records.iter().for_each(|record| self.group.replay(record));
         let context = request_context(&self.topics, &self.settings);
-        self.group.started(&context);
+        self.group.start_timers(&context);
         self.group.topics_changed(&context);
     }
 
     /// Sends a heartbeat, and checks that the member is assigned no denied topic. A member without
     /// an entry in the ACLs is unrestricted.
-    fn beat(&mut self, member: &str) {
+    fn heartbeat(&mut self, member: &str) {
         let (epoch, owned) = self.members.get_mut(member).unwrap();
         let allowed = self.acls.0.get(member);
         let request = ConsumerHeartbeat {
@@ -133,10 +133,10 @@ impl Fixture {
     }
 
     /// Lets the group converge, and returns the topics of each member.
-    fn settle(&mut self) -> Vec<String> {
+    fn converge(&mut self) -> Vec<String> {
         let names: Vec<String> = self.members.keys().cloned().collect();
         for _ in 0..5 {
-            names.iter().for_each(|member| self.beat(member));
+            names.iter().for_each(|member| self.heartbeat(member));
         }
         let members = self.members.values();
         members
@@ -152,41 +152,41 @@ fn letter(partitions: &OwnedPartitions) -> char {
 #[test]
 fn members_with_one_expression_get_their_own_topics() {
     let mut fixture = Fixture::new("abc", &[("alice", "ad"), ("bob", "b")]);
-    assert_eq!(fixture.settle(), ["a", "b"]);
+    assert_eq!(fixture.converge(), ["a", "b"]);
     assert!(fixture.group.is_subscribed_to("a") && !fixture.group.is_subscribed_to("c"));
     fixture.create(b'd');
     fixture.create(b'e');
-    assert_eq!(fixture.settle(), ["ad", "b"]);
+    assert_eq!(fixture.converge(), ["ad", "b"]);
 }
 
 #[test]
 fn a_change_of_acls_rebalances_once_and_only_if_it_matters() {
     let mut fixture = Fixture::new("ab", &[("alice", "a"), ("bob", "a")]);
-    fixture.settle();
+    fixture.converge();
     let epoch = fixture.group.epoch();
     fixture.allow("carol", "ab");
-    assert_eq!(fixture.settle(), ["a", "a"]);
+    assert_eq!(fixture.converge(), ["a", "a"]);
     assert_eq!(fixture.group.epoch(), epoch);
     fixture.allow("alice", "b");
     fixture.allow("bob", "b");
-    assert_eq!(fixture.settle(), ["b", "b"]);
+    assert_eq!(fixture.converge(), ["b", "b"]);
     assert_eq!(fixture.group.epoch(), epoch + 1);
 }
 
 #[test]
 fn a_new_coordinator_rebalances_only_if_the_permissions_have_changed() {
     let mut fixture = Fixture::new("abc", &[("alice", "a"), ("bob", "b")]);
-    fixture.settle();
+    fixture.converge();
     let epoch = fixture.group.epoch();
     fixture.fail_over();
-    assert_eq!(fixture.settle(), ["a", "b"]);
+    assert_eq!(fixture.converge(), ["a", "b"]);
     assert_eq!(fixture.group.epoch(), epoch);
     fixture.fail_over();
     fixture.allow("alice", "ac");
-    assert_eq!(fixture.settle(), ["ac", "b"]);
+    assert_eq!(fixture.converge(), ["ac", "b"]);
     fixture.fail_over();
     fixture.allow("bob", "");
-    assert_eq!(fixture.settle(), ["ac", ""]);
+    assert_eq!(fixture.converge(), ["ac", ""]);
 }
 
 #[test]
@@ -205,10 +205,10 @@ fn after_any_history_exactly_the_permitted_partitions_are_assigned() {
                     let allowed: String = ('a'..='e').filter(|_| random.bool()).collect();
                     fixture.allow(member, &allowed);
                 }
-                _ => fixture.beat(member),
+                _ => fixture.heartbeat(member),
             }
         }
-        fixture.settle();
+        fixture.converge();
         for (name, topic) in fixture.topics.by_name.iter() {
             let is_permitted = |member: &&str| {
                 fixture
@@ -231,12 +231,12 @@ fn a_large_group_does_not_postpone_a_denial() {
     let names = Vec::from_iter((0..40).map(|it| format!("m{it}")));
     let members = Vec::from_iter(names.iter().map(|it| (it.as_str(), "ab")));
     let mut fixture = Fixture::new("ab", &members);
-    names.iter().for_each(|it| fixture.beat(it));
+    names.iter().for_each(|it| fixture.heartbeat(it));
     assert!(fixture.group.target("m39").is_none(), "joins are collected");
     assert!(!fixture.members["m0"].1.is_empty());
     fixture.allow("m0", "");
-    fixture.beat("m0");
-    fixture.beat("m0");
+    fixture.heartbeat("m0");
+    fixture.heartbeat("m0");
     assert!(fixture.members["m0"].1.is_empty());
     assert!(fixture.group.target("m39").is_some());
 }

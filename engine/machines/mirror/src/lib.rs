@@ -16,5 +16,5 @@ mod session;
 
 pub use batches::{Comparison, compare, empty_batch, split};
 pub use cursor::{Cursor, Fault, LocalLog, Plan, SourceOffsets, Step};
-pub use selection::{Pattern, SourceSettings, exclusion};
+pub use selection::{Pattern, SourceSettings, exclusion_reason};
 pub use session::{FetchPosition, FetchSession, SourcePartition};

@@ -49,7 +49,7 @@ impl Pattern {
 
 /// Returns why a topic of the source is never mirrored.
 #[must_use]
-pub fn exclusion(name: &str, is_internal: bool) -> Option<&'static str> {
+pub fn exclusion_reason(name: &str, is_internal: bool) -> Option<&'static str> {
     const BROKER_TOPICS: [&str; 3] = [
         "__cluster_metadata",
         "__remote_log_metadata",
@@ -80,7 +80,7 @@ impl SourceSettings {
             let (name, Some(value)) = (&entry.name, &entry.value) else {
                 continue;
             };
-            let is_own = entry.config_source == TOPIC_CONFIG;
+            let is_override = entry.config_source == TOPIC_CONFIG;
             if name == "delivery.delay.max.ms" && value != "0" {
                 return Err(
                     "it has delayed delivery, whose waiting records cannot be fetched".into(),
@@ -88,7 +88,7 @@ impl SourceSettings {
             } else if MIRRORED_SETTINGS.contains(&name.as_str()) {
                 let value = TopicSettings::canonical(name, value).map_err(|it| it.to_string())?;
                 settings.copied.push((name.clone(), value));
-            } else if is_own && SettingDefinition::find(name).is_none() {
+            } else if is_override && SettingDefinition::find(name).is_none() {
                 settings.unknown.push(name.clone());
             }
         }

@@ -60,7 +60,7 @@ impl FetchSession {
         self.changed.insert(partition.clone());
     }
 
-    /// Returns whether every wanted topic has an ID, which Fetch requires from version 13.
+    /// Returns whether every requested topic has an ID, which Fetch requires from version 13.
     #[must_use]
     pub fn has_topic_ids(&self) -> bool {
         !self.names.contains_key(&TopicId::default())
@@ -106,7 +106,7 @@ impl FetchSession {
         request
     }
 
-    /// Returns the wanted partitions of a response, which are no longer wanted afterwards.
+    /// Returns the requested partitions of a response, which are no longer requested afterwards.
     ///
     /// # Errors
     /// The response's own error, unless a new session resolves it.

@@ -83,7 +83,7 @@ impl HoleCounts {
     }
 
     /// Schedules a new scan after a compaction. The previous counts apply until it replaces them.
-    pub fn compacted(&mut self) {
+    pub fn mark_outdated(&mut self) {
         self.spans.iter_mut().for_each(|it| it.is_outdated = true);
         self.is_read_outdated = true;
     }

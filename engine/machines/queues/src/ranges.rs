@@ -78,7 +78,7 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    fn of(&mut self, state: &RecordState) -> &mut u64 {
+    fn counter_mut(&mut self, state: &RecordState) -> &mut u64 {
         match state.phase {
             Phase::Available if state.count == 0 => &mut self.undelivered,
             Phase::Available | Phase::Backoff(_) => &mut self.retried,
@@ -195,7 +195,7 @@ impl Ranges {
         match self.map.range_mut(..offsets.start).next_back() {
             Some((_, (end, previous))) if *end == offsets.start && *previous == state => {
                 *end = offsets.end;
-                *self.totals.of(&state) += width(&offsets);
+                *self.totals.counter_mut(&state) += width(&offsets);
             }
             _ => self.insert(offsets, state),
         }
@@ -209,7 +209,7 @@ impl Ranges {
             Phase::Acquired(lock) => self.index.locks.insert((lock.deadline, start)),
             Phase::Archiving(_) => self.index.archiving.insert(start),
         };
-        *self.totals.of(&state) += width(&offsets);
+        *self.totals.counter_mut(&state) += width(&offsets);
         self.map.insert(start, (offsets.end, state));
     }
 
@@ -221,7 +221,7 @@ impl Ranges {
             Phase::Acquired(lock) => self.index.locks.remove(&(lock.deadline, start)),
             Phase::Archiving(_) => self.index.archiving.remove(&start),
         };
-        *self.totals.of(&state) -= width(&(start..end));
+        *self.totals.counter_mut(&state) -= width(&(start..end));
         state
     }
 }

@@ -21,7 +21,7 @@ pub struct Settings {
     pub has_dead_letters: bool,
 }
 
-/// The circumstances of an operation.
+/// The context of an operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Context {
     /// The group's current settings.

@@ -121,7 +121,7 @@ impl ShareState {
 
     /// Ends the replay, and discards the state of records that this leader does not have. Returns
     /// the offset from which state was discarded, if any was.
-    pub fn lead(&mut self, log: &LogView<'_>) -> Option<Offset> {
+    pub fn become_leader(&mut self, log: &LogView<'_>) -> Option<Offset> {
         let end = match is_planted(Planted::EpochsNotCompared) {
             true => log.end,
             false => log.common_end(&self.epochs),

@@ -32,13 +32,13 @@ impl HeldRequests {
 
     /// Removes and returns the requests for this id, in arrival order.
     pub(crate) fn release(&mut self, transactional_id: &str) -> Vec<(Ticket, Request)> {
-        let is_of = |held: &HeldRequest| held.request.transactional_id() == Some(transactional_id);
-        if !self.0.iter().any(is_of) {
+        let has_id = |held: &HeldRequest| held.request.transactional_id() == Some(transactional_id);
+        if !self.0.iter().any(has_id) {
             return Vec::new();
         }
         let requests = std::mem::take(&mut self.0);
         let (released, remaining): (VecDeque<_>, VecDeque<_>) =
-            requests.into_iter().partition(is_of);
+            requests.into_iter().partition(has_id);
         self.0 = remaining;
         let released = released.into_iter();
         released.map(|held| (held.ticket, held.request)).collect()

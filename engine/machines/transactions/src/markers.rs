@@ -80,29 +80,29 @@ impl Markers {
             .chain(std::iter::repeat(None));
         for ((topic, partition), code) in partitions.iter().zip(codes) {
             match code.map(classify) {
-                Some(Verdict::Done) => result.done.insert(topic, partition),
-                Some(Verdict::Abandon(code)) => {
+                Some(MarkerOutcome::Done) => result.done.insert(topic, partition),
+                Some(MarkerOutcome::Abandon(code)) => {
                     result.fatal_error = Some(code);
                     result.rejected.insert(topic, partition)
                 }
-                Some(Verdict::Retry) | None => result.rejected.insert(topic, partition),
+                Some(MarkerOutcome::Retry) | None => result.rejected.insert(topic, partition),
             };
         }
         Some(result)
     }
 
     /// Schedules these partitions for a retry after the backoff.
-    pub(crate) fn retry(&mut self, now: Timestamp, share: PendingPartitions) {
-        if !share.1.is_empty() {
-            self.rejected.push(share);
+    pub(crate) fn retry(&mut self, now: Timestamp, pending: PendingPartitions) {
+        if !pending.1.is_empty() {
+            self.rejected.push(pending);
             self.retry_at.get_or_insert(after(now, RETRY_BACKOFF_MS));
         }
     }
 
     /// Stops sending markers for this id.
     pub(crate) fn abandon(&mut self, transactional_id: &str) {
-        for shares in [&mut self.ready, &mut self.rejected, &mut self.leaderless] {
-            shares.retain(|(id, _)| id != transactional_id);
+        for queue in [&mut self.ready, &mut self.rejected, &mut self.leaderless] {
+            queue.retain(|(id, _)| id != transactional_id);
         }
     }
 
@@ -185,33 +185,33 @@ struct Split {
 fn split(partitions: &Partitions, leaders: &dyn Leaders) -> Split {
     let mut split = Split::default();
     for (topic, partition) in partitions.iter() {
-        let share = match leaders.leader(topic, partition) {
+        let subset = match leaders.leader(topic, partition) {
             Leader::At(broker) => split.by_leader.entry(broker).or_default(),
             Leader::None => &mut split.leaderless,
             Leader::Deleted => &mut split.deleted,
         };
-        share.insert(topic, partition);
+        subset.insert(topic, partition);
     }
     split
 }
 
-enum Verdict {
+enum MarkerOutcome {
     Done,
     Retry,
     Abandon(ErrorCode),
 }
 
-fn classify(code: ErrorCode) -> Verdict {
+fn classify(code: ErrorCode) -> MarkerOutcome {
     match code {
         ErrorCode::None
         | ErrorCode::UnsupportedVersion
-        | ErrorCode::UnsupportedForMessageFormat => Verdict::Done,
+        | ErrorCode::UnsupportedForMessageFormat => MarkerOutcome::Done,
         ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => {
-            Verdict::Abandon(code)
+            MarkerOutcome::Abandon(code)
         }
-        _ if is_planted(Planted::RefusedMarkerIsDone) => Verdict::Done,
+        _ if is_planted(Planted::RefusedMarkerIsDone) => MarkerOutcome::Done,
         // Retry unexpected errors too, because a transaction that never ends blocks all
         // `read_committed` consumers.
-        _ => Verdict::Retry,
+        _ => MarkerOutcome::Retry,
     }
 }

@@ -31,7 +31,7 @@
 //! in version 0.
 
 use bytes::Bytes;
-use millrace_model::coordinator::{Form, Reader, Record, RecordError, Writer};
+use millrace_model::coordinator::{LengthEncoding, Reader, Record, RecordError, Writer};
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 
 use crate::{Flow, Partitions, Producer, TransactionState, TransactionVersion};
@@ -48,7 +48,7 @@ const LAST_EPOCH_TAG: u32 = 10_000;
 /// partitions.
 const MAX_FIXED_BYTES: usize = 256;
 /// Upper bound on a topic's length prefixes and tagged fields.
-const TOPIC_FIELDS: usize = 16;
+const TOPIC_OVERHEAD: usize = 16;
 
 /// The log record of one transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,11 +89,13 @@ impl TransactionRecord {
     /// Encodes the record in the version that the cluster's feature level allows.
     #[must_use]
     pub fn encode(&self, level: TransactionVersion) -> Record {
-        let mut key = Writer::new(KEY_VERSION, Form::Classic);
+        let mut key = Writer::new(KEY_VERSION, LengthEncoding::Classic);
         key.string(&self.transactional_id);
         let value = self.value.as_ref().map(|value| match level {
-            TransactionVersion::Tv0 => value.encode(0, Form::Classic),
-            TransactionVersion::Tv1 | TransactionVersion::Tv2 => value.encode(1, Form::Compact),
+            TransactionVersion::Tv0 => value.encode(0, LengthEncoding::Classic),
+            TransactionVersion::Tv1 | TransactionVersion::Tv2 => {
+                value.encode(1, LengthEncoding::Compact)
+            }
         });
         let key = key.finish();
         Record { key, value }
@@ -118,7 +120,7 @@ impl TransactionRecord {
 }
 
 impl TransactionValue {
-    fn encode(&self, version: i16, form: Form) -> Bytes {
+    fn encode(&self, version: i16, form: LengthEncoding) -> Bytes {
         let mut value = Writer::new(version, form);
         value.i64(self.producer.id.0);
         value.i16(self.producer.epoch.0);
@@ -130,7 +132,7 @@ impl TransactionValue {
         }
         value.i64(self.updated.0);
         value.i64(self.started.0);
-        if form == Form::Compact {
+        if form == LengthEncoding::Compact {
             value.tagged(&self.tagged_fields());
         }
         value.finish()
@@ -169,14 +171,14 @@ impl TransactionValue {
     fn decode(value: &[u8]) -> Result<Self, RecordError> {
         let (version, value) = Reader::versioned(value)?;
         let form = match version {
-            0 => Form::Classic,
-            1 => Form::Compact,
+            0 => LengthEncoding::Classic,
+            1 => LengthEncoding::Compact,
             _ => {
                 let kind = KEY_VERSION;
                 return Err(RecordError::UnknownVersion { kind, version });
             }
         };
-        let mut value = value.with_form(form);
+        let mut value = value.with_encoding(form);
         let mut decoded = Self {
             producer: Producer {
                 id: ProducerId(value.i64()?),
@@ -236,7 +238,7 @@ fn optional_epoch(epoch: i16) -> Option<ProducerEpoch> {
 /// Returns an upper bound on the size of a batch with this id's record, in any state.
 pub(crate) fn max_bytes(transactional_id: &str, partitions: &Partitions) -> usize {
     let topics = partitions.topics().map(|(topic, partitions)| {
-        TOPIC_FIELDS + topic.len() + partitions.len() * size_of::<i32>()
+        TOPIC_OVERHEAD + topic.len() + partitions.len() * size_of::<i32>()
     });
     MAX_FIXED_BYTES + transactional_id.len() + topics.sum::<usize>()
 }

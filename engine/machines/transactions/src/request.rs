@@ -95,7 +95,7 @@ impl Request {
             return Err(ErrorCode::InvalidRequest);
         }
         match self {
-            Self::Init(init) if !is_valid(init.timeout_ms, settings) => {
+            Self::Init(init) if !is_valid_timeout(init.timeout_ms, settings) => {
                 Err(ErrorCode::InvalidTransactionTimeout)
             }
             Self::Add(add) if !fits_in_a_record(&add.partitions) => Err(ErrorCode::InvalidRequest),
@@ -111,7 +111,7 @@ fn fits_in_a_record(partitions: &Partitions) -> bool {
         .all(|(topic, at)| topic.len() <= MAX_NAME_LEN && i32::try_from(at).is_ok())
 }
 
-fn is_valid(timeout_ms: i32, settings: &TransactionSettings) -> bool {
+fn is_valid_timeout(timeout_ms: i32, settings: &TransactionSettings) -> bool {
     let timeout_ms = u32::try_from(timeout_ms);
     timeout_ms.is_ok_and(|timeout| (1..=settings.max_timeout_ms).contains(&timeout))
 }

@@ -32,7 +32,7 @@ pub(crate) struct Timers {
 
 impl Timers {
     /// Registers an open transaction that times out at `timeout_at`.
-    pub(crate) fn opened(&mut self, timeout_at: Timestamp) {
+    pub(crate) fn register_timeout(&mut self, timeout_at: Timestamp) {
         let at = self.not_before.map_or(timeout_at, |at| at.max(timeout_at));
         self.timeouts = Some(self.timeouts.map_or(at, |before| before.min(at)));
     }

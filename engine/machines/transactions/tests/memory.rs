@@ -8,14 +8,14 @@
 )]
 
 use millrace_model::{BrokerId, LeaderEpoch, ProducerId, Timestamp};
-use millrace_testkit::allocator::{Counting, live_bytes};
+use millrace_testkit::allocator::{CountingAllocator, live_bytes};
 use millrace_transactions::{
     AddPartitions, Coordinator, Effect, InitProducer, Input, Leader, Producer, Request, Response,
     Ticket, TransactionSettings,
 };
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const IDS: usize = 10_000;
 const OPEN: usize = 1_000;

@@ -29,7 +29,7 @@ use millrace_transactions::{
     Coordinator, Flow, InitProducer, Input, Leader, ListFilter, MarkerId, Outcome, Partitions,
     Producer, Request, Ticket, TransactionSettings, TransactionVersion, WriteId,
 };
-use shell::{Shell, end, join, producer};
+use shell::{Shell, add_partitions, end, producer};
 
 fn run_script(name: &str) {
     let mut shell = Shell::new(TransactionVersion::Tv2);
@@ -60,7 +60,7 @@ fn run(shell: &mut Shell, words: &[&str]) {
         }
         ["pass"] => {}
         ["hold"] => shell.holds_writes = true,
-        ["written", write] => shell.written(WriteId(number(write))),
+        ["written", write] => shell.complete_write(WriteId(number(write))),
         ["fail", write, code] => {
             shell.handle_input(Input::WriteFailed(WriteId(number(write)), error(code)));
         }
@@ -112,7 +112,7 @@ fn request(verb: &str, words: &[&str]) -> Request {
         }
         ("add" | "verify", [id, sender, partitions @ ..]) => {
             let partitions: Vec<(&str, u32)> = partitions.iter().map(|it| partition(it)).collect();
-            let request = join(id, parse_producer(sender), &partitions);
+            let request = add_partitions(id, parse_producer(sender), &partitions);
             match verb {
                 "add" => Request::Add(request),
                 _ => Request::Verify(request),

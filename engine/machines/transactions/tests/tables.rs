@@ -16,7 +16,7 @@ use millrace_transactions::{
     Flow, InitProducer, Input, Outcome, Producer, Request, Response, TransactionState,
     TransactionVersion,
 };
-use shell::{Shell, end, init, initialized, join, producer};
+use shell::{Shell, add_partitions, end, init, init_producer, producer};
 
 const ID: &str = "tx-a";
 const DONE: ErrorCode = ErrorCode::None;
@@ -41,18 +41,18 @@ fn state(shell: &mut Shell) -> TransactionState {
 
 /// Returns an id in this state and its producer. In TV2, the previous epoch belongs to the same
 /// producer.
-fn at(state: TransactionState, flow: Flow) -> (Shell, Producer) {
+fn shell_in_state(state: TransactionState, flow: Flow) -> (Shell, Producer) {
     let version = match flow {
         Flow::Tv1 => TransactionVersion::Tv1,
         Flow::Tv2 => TransactionVersion::Tv2,
     };
     let mut shell = Shell::new(version);
-    let first = initialized(&mut shell, ID, Producer::NONE);
-    let holder = initialized(&mut shell, ID, first);
+    let first = init_producer(&mut shell, ID, Producer::NONE);
+    let holder = init_producer(&mut shell, ID, first);
     if state == TransactionState::Empty {
         return (shell, holder);
     }
-    let added = shell.call(Request::Add(join(ID, holder, &[("t", 0)])));
+    let added = shell.call(Request::Add(add_partitions(ID, holder, &[("t", 0)])));
     assert_eq!(added, Response::Added);
     let outcome = match state {
         TransactionState::PrepareCommit | TransactionState::CompleteCommit => Outcome::Commit,
@@ -69,18 +69,18 @@ fn at(state: TransactionState, flow: Flow) -> (Shell, Producer) {
 fn check_ends(flow: Flow, is_repeat: bool, expected: [(TransactionState, [ErrorCode; 2]); 6]) {
     for (from, codes) in expected {
         for (outcome, expected) in [Outcome::Commit, Outcome::Abort].into_iter().zip(codes) {
-            let (mut shell, now) = at(from, flow);
+            let (mut shell, current) = shell_in_state(from, flow);
             let sender = match is_repeat {
-                true => producer(now.id.0, now.epoch.0 - 1),
-                false => now,
+                true => producer(current.id.0, current.epoch.0 - 1),
+                false => current,
             };
             let response = shell.call(end(ID, sender, outcome, flow));
             let cell = format!("{from:?} {flow:?} {outcome:?} repeat: {is_repeat}");
             assert_eq!(code(&response), expected, "{cell}");
             if let Response::Ended(next) = response {
                 let bumps_epoch = flow == Flow::Tv2 && !is_repeat;
-                let epoch = now.epoch.0 + i16::from(bumps_epoch);
-                assert_eq!(next, producer(now.id.0, epoch), "{cell}");
+                let epoch = current.epoch.0 + i16::from(bumps_epoch);
+                assert_eq!(next, producer(current.id.0, epoch), "{cell}");
             } else {
                 assert_eq!(state(&mut shell), from, "{cell}: a refusal changes nothing");
             }
@@ -131,20 +131,20 @@ fn retried_end_txn_in_tv2() {
 #[test]
 fn end_txn_from_another_producer() {
     for flow in [Flow::Tv1, Flow::Tv2] {
-        let (mut shell, now) = at(TransactionState::Ongoing, flow);
+        let (mut shell, current) = shell_in_state(TransactionState::Ongoing, flow);
         for (sender, expected) in [
             (
-                producer(now.id.0 + 1, now.epoch.0),
+                producer(current.id.0 + 1, current.epoch.0),
                 ErrorCode::InvalidProducerIdMapping,
             ),
-            (producer(now.id.0, now.epoch.0 + 1), FENCED),
-            (producer(now.id.0, now.epoch.0 - 1), FENCED),
+            (producer(current.id.0, current.epoch.0 + 1), FENCED),
+            (producer(current.id.0, current.epoch.0 - 1), FENCED),
         ] {
             for outcome in [Outcome::Commit, Outcome::Abort] {
                 assert_eq!(code(&shell.call(end(ID, sender, outcome, flow))), expected);
             }
         }
-        let unknown = shell.call(end("other", now, Outcome::Commit, flow));
+        let unknown = shell.call(end("other", current, Outcome::Commit, flow));
         assert_eq!(code(&unknown), ErrorCode::InvalidProducerIdMapping);
     }
 }
@@ -154,13 +154,13 @@ fn end_txn_from_another_producer() {
 #[test]
 fn a_retried_end_txn_waits_for_a_later_durable_record() {
     for flow in [Flow::Tv1, Flow::Tv2] {
-        let (mut shell, next) = at(TransactionState::CompleteCommit, flow);
+        let (mut shell, next) = shell_in_state(TransactionState::CompleteCommit, flow);
         let last = producer(next.id.0, next.epoch.0 - i16::from(flow == Flow::Tv2));
         shell.holds_writes = true;
         let ticket = shell.submit(end(ID, last, Outcome::Commit, flow));
         assert!(!shell.responses.contains_key(&ticket));
         let write = shell.in_flight[0].0;
-        shell.written(write);
+        shell.complete_write(write);
         assert_eq!(shell.responses[&ticket], Response::Ended(next));
     }
 }
@@ -170,9 +170,9 @@ fn a_retried_end_txn_waits_for_a_later_durable_record() {
 fn end_txn_from_a_fenced_producer_is_not_a_retry() {
     for outcome in [Outcome::Commit, Outcome::Abort] {
         let mut shell = Shell::new(TransactionVersion::Tv2);
-        let first = initialized(&mut shell, ID, Producer::NONE);
-        let second = initialized(&mut shell, ID, Producer::NONE);
-        shell.call(Request::Add(join(ID, second, &[("t", 0)])));
+        let first = init_producer(&mut shell, ID, Producer::NONE);
+        let second = init_producer(&mut shell, ID, Producer::NONE);
+        shell.call(Request::Add(add_partitions(ID, second, &[("t", 0)])));
         shell.call(end(ID, second, outcome, Flow::Tv1));
         let late = shell.call(end(ID, first, outcome, Flow::Tv2));
         assert_eq!(code(&late), FENCED);
@@ -190,8 +190,8 @@ fn init_as(id: Option<&str>, timeout_ms: i32, producer: Producer) -> Request {
 #[test]
 fn invalid_init_producer_id_is_rejected_in_every_state() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
-    for half in [producer(-1, 3), producer(4_000, -1)] {
-        let response = shell.call(init(ID, half));
+    for partial in [producer(-1, 3), producer(4_000, -1)] {
+        let response = shell.call(init(ID, partial));
         assert_eq!(code(&response), ErrorCode::InvalidRequest);
     }
     let response = shell.call(init("", Producer::NONE));
@@ -235,15 +235,15 @@ fn init_producer_id_waits_for_pending_transitions() {
         TransactionState::PrepareCommit,
         TransactionState::PrepareAbort,
     ] {
-        let (mut shell, now) = at(from, Flow::Tv2);
-        for claimed in [Producer::NONE, now, producer(1, 1)] {
+        let (mut shell, current) = shell_in_state(from, Flow::Tv2);
+        for claimed in [Producer::NONE, current, producer(1, 1)] {
             assert_eq!(code(&shell.call(init(ID, claimed))), CONCURRENT);
         }
     }
-    let (mut shell, now) = at(TransactionState::Empty, Flow::Tv2);
+    let (mut shell, current) = shell_in_state(TransactionState::Empty, Flow::Tv2);
     shell.holds_writes = true;
-    shell.submit(init(ID, now));
-    assert_eq!(code(&shell.call(init(ID, now))), CONCURRENT);
+    shell.submit(init(ID, current));
+    assert_eq!(code(&shell.call(init(ID, current))), CONCURRENT);
     assert_eq!(code(&shell.call(init(ID, Producer::NONE))), CONCURRENT);
 }
 
@@ -254,40 +254,41 @@ fn init_producer_id_after_a_transaction() {
         TransactionState::CompleteCommit,
         TransactionState::CompleteAbort,
     ] {
-        let next =
-            |increment: i16| move |now: Producer| producer(now.id.0, now.epoch.0 + increment);
+        let next = |increment: i16| {
+            move |current: Producer| producer(current.id.0, current.epoch.0 + increment)
+        };
         // Initialize without a producer, then with one, then retry. A failover changes nothing.
         for fails_over in [false, true] {
-            let (mut shell, now) = at(from, Flow::Tv2);
-            let first = initialized(&mut shell, ID, Producer::NONE);
-            assert_eq!(first, next(1)(now));
+            let (mut shell, current) = shell_in_state(from, Flow::Tv2);
+            let first = init_producer(&mut shell, ID, Producer::NONE);
+            assert_eq!(first, next(1)(current));
             if fails_over {
                 shell.fail_over();
             }
             assert_eq!(
-                code(&shell.call(init(ID, now))),
+                code(&shell.call(init(ID, current))),
                 FENCED,
                 "the previous producer is fenced"
             );
-            let second = initialized(&mut shell, ID, first);
-            assert_eq!(second, next(2)(now));
+            let second = init_producer(&mut shell, ID, first);
+            assert_eq!(second, next(2)(current));
             if fails_over {
                 shell.fail_over();
             }
             assert_eq!(
-                initialized(&mut shell, ID, first),
+                init_producer(&mut shell, ID, first),
                 second,
                 "a retry is idempotent"
             );
             assert_eq!(
-                initialized(&mut shell, ID, first),
+                init_producer(&mut shell, ID, first),
                 second,
                 "a second retry is idempotent"
             );
             for other in [
-                now,
-                producer(now.id.0, now.epoch.0 + 9),
-                producer(now.id.0 + 1, second.epoch.0),
+                current,
+                producer(current.id.0, current.epoch.0 + 9),
+                producer(current.id.0 + 1, second.epoch.0),
             ] {
                 assert_eq!(code(&shell.call(init(ID, other))), FENCED);
             }
@@ -304,30 +305,30 @@ fn init_producer_id_during_a_transaction() {
         TransactionVersion::Tv2,
     ];
     for version in levels {
-        let opened = || {
+        let open_transaction = || {
             let mut shell = Shell::new(version);
-            let long_fenced = initialized(&mut shell, ID, Producer::NONE);
-            let now = initialized(&mut shell, ID, Producer::NONE);
-            shell.call(Request::Add(join(ID, now, &[("t", 0)])));
-            (shell, long_fenced, now)
+            let long_fenced = init_producer(&mut shell, ID, Producer::NONE);
+            let current = init_producer(&mut shell, ID, Producer::NONE);
+            shell.call(Request::Add(add_partitions(ID, current, &[("t", 0)])));
+            (shell, long_fenced, current)
         };
         // Another producer takes over. The fencing epoch is never returned to a client.
-        let (mut shell, long_fenced, now) = opened();
+        let (mut shell, long_fenced, current) = open_transaction();
         assert_eq!(code(&shell.call(init(ID, Producer::NONE))), CONCURRENT);
         assert_eq!(state(&mut shell), TransactionState::CompleteAbort);
-        assert_eq!(code(&shell.call(init(ID, now))), FENCED);
-        let successor = initialized(&mut shell, ID, Producer::NONE);
-        assert_eq!(successor, producer(now.id.0, now.epoch.0 + 2));
+        assert_eq!(code(&shell.call(init(ID, current))), FENCED);
+        let successor = init_producer(&mut shell, ID, Producer::NONE);
+        assert_eq!(successor, producer(current.id.0, current.epoch.0 + 2));
         // The current producer requests and receives a new epoch.
-        let (mut shell, ..) = opened();
-        assert_eq!(code(&shell.call(init(ID, now))), CONCURRENT);
-        let retried = initialized(&mut shell, ID, now);
-        assert_eq!(retried, producer(now.id.0, now.epoch.0 + 1));
+        let (mut shell, ..) = open_transaction();
+        assert_eq!(code(&shell.call(init(ID, current))), CONCURRENT);
+        let retried = init_producer(&mut shell, ID, current);
+        assert_eq!(retried, producer(current.id.0, current.epoch.0 + 1));
         // A producer that was fenced long ago has no effect.
-        let (mut shell, ..) = opened();
+        let (mut shell, ..) = open_transaction();
         assert_eq!(code(&shell.call(init(ID, long_fenced))), FENCED);
         assert_eq!(state(&mut shell), TransactionState::Ongoing);
-        let committed = shell.call(end(ID, now, Outcome::Commit, Flow::Tv1));
+        let committed = shell.call(end(ID, current, Outcome::Commit, Flow::Tv1));
         assert_eq!(code(&committed), DONE);
     }
 }
@@ -336,8 +337,8 @@ fn init_producer_id_during_a_transaction() {
 #[test]
 fn failed_init_producer_id_consumes_no_epochs() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
-    let now = initialized(&mut shell, ID, Producer::NONE);
-    shell.call(Request::Add(join(ID, now, &[("t", 0)])));
+    let current = init_producer(&mut shell, ID, Producer::NONE);
+    shell.call(Request::Add(add_partitions(ID, current, &[("t", 0)])));
     shell.holds_writes = true;
     for _ in 0..10 {
         shell.submit(init(ID, Producer::NONE));
@@ -348,8 +349,8 @@ fn failed_init_producer_id_consumes_no_epochs() {
     shell.holds_writes = false;
     assert_eq!(state(&mut shell), TransactionState::Ongoing);
     assert_eq!(code(&shell.call(init(ID, Producer::NONE))), CONCURRENT);
-    let next = initialized(&mut shell, ID, Producer::NONE);
-    assert_eq!(next, producer(now.id.0, now.epoch.0 + 2));
+    let next = init_producer(&mut shell, ID, Producer::NONE);
+    assert_eq!(next, producer(current.id.0, current.epoch.0 + 2));
 }
 
 /// Epoch 32766 is the last that a client is given, and 32767 only fences.
@@ -360,15 +361,15 @@ fn epoch_exhaustion_changes_the_producer_id() {
         (TransactionVersion::Tv2, Flow::Tv2),
     ] {
         let last = producer(7, 32_766);
-        let new = |it: Producer| it.id != last.id && it.epoch.0 == 0;
+        let is_new = |it: Producer| it.id != last.id && it.epoch.0 == 0;
         let shell = || Shell::with_producer(version, ID, last);
 
         let mut it = shell();
-        let next = initialized(&mut it, ID, last);
-        assert!(new(next));
+        let next = init_producer(&mut it, ID, last);
+        assert!(is_new(next));
         it.fail_over();
         assert_eq!(
-            initialized(&mut it, ID, last),
+            init_producer(&mut it, ID, last),
             next,
             "a retry after failover is idempotent"
         );
@@ -376,12 +377,12 @@ fn epoch_exhaustion_changes_the_producer_id() {
         for fails_over in [false, true] {
             // The end of a transaction.
             let mut it = shell();
-            it.call(Request::Add(join(ID, last, &[("t", 0)])));
+            it.call(Request::Add(add_partitions(ID, last, &[("t", 0)])));
             it.holds_markers = true;
             let Response::Ended(next) = it.call(end(ID, last, Outcome::Commit, flow)) else {
                 panic!("expected Response::Ended");
             };
-            assert_eq!(new(next), flow == Flow::Tv2);
+            assert_eq!(is_new(next), flow == Flow::Tv2);
             if fails_over {
                 it.fail_over();
             }
@@ -389,20 +390,20 @@ fn epoch_exhaustion_changes_the_producer_id() {
             it.holds_markers = false;
             let repeated = it.call(end(ID, last, Outcome::Commit, flow));
             assert_eq!(repeated, Response::Ended(next));
-            let next = initialized(&mut it, ID, next);
+            let next = init_producer(&mut it, ID, next);
             assert!(next.epoch.0 <= 1 && next.id != last.id);
 
             // Its timeout.
             let mut it = shell();
-            it.call(Request::Add(join(ID, last, &[("t", 0)])));
+            it.call(Request::Add(add_partitions(ID, last, &[("t", 0)])));
             it.holds_markers = true;
             it.advance(61_000);
             if fails_over {
                 it.fail_over();
             }
             it.respond_to_markers(ErrorCode::None);
-            let next = initialized(&mut it, ID, last);
-            assert!(new(next));
+            let next = init_producer(&mut it, ID, last);
+            assert!(is_new(next));
         }
     }
 }
@@ -421,7 +422,7 @@ fn error_codes_by_version() {
         assert_eq!(code_for(api, 0, CONCURRENT), CONCURRENT);
     }
     let rows = [
-        // The coordinator's answer, then Produce 10, 11 and 12, then TxnOffsetCommit 1, 3, 4 and 5.
+        // The coordinator's code, then Produce 10, 11 and 12, then TxnOffsetCommit 1, 3, 4 and 5.
         (NOT_IN_TRANSACTION, [48, 120, 120], [48, 48, 120, 120]),
         (FENCED, [47, 47, 47], [47, 47, 47, 47]),
         (
@@ -452,10 +453,10 @@ fn error_codes_by_version() {
 
 #[test]
 fn unencodable_partitions_are_rejected() {
-    let (mut shell, now) = at(TransactionState::Empty, Flow::Tv2);
+    let (mut shell, current) = shell_in_state(TransactionState::Empty, Flow::Tv2);
     let too_long = "t".repeat(32_768);
     for partition in [("t", 1 << 31), (too_long.as_str(), 0)] {
-        let response = shell.call(Request::Add(join(ID, now, &[partition])));
+        let response = shell.call(Request::Add(add_partitions(ID, current, &[partition])));
         assert_eq!(code(&response), ErrorCode::InvalidRequest);
     }
     assert_eq!(state(&mut shell), TransactionState::Empty);
@@ -470,5 +471,8 @@ fn an_unavailable_producer_id_is_a_retriable_error() {
     assert_eq!(code(&response), ErrorCode::CoordinatorLoadInProgress);
     let (first, count) = (ProducerId(9), 1);
     shell.handle_input(millrace_transactions::Input::ProducerIds { first, count });
-    assert_eq!(initialized(&mut shell, ID, Producer::NONE), producer(9, 0));
+    assert_eq!(
+        init_producer(&mut shell, ID, Producer::NONE),
+        producer(9, 0)
+    );
 }

@@ -90,7 +90,7 @@ pub(super) async fn restore(
 ) -> Result<RestoreReport, Rejection> {
     let bucket = &*shard.tiering().require_bucket()?;
     let no_cluster_error = || invalid("the store holds no other cluster; check remote.storage.url");
-    let found: Option<StoreRecord> = match document::read(bucket, keys::STORE).await {
+    let existing_store: Option<StoreRecord> = match document::read(bucket, keys::STORE).await {
         Err(StoreError::Rejected(reason)) if is_damage(&reason) => {
             return Err(invalid(format!(
                 "{reason}; to restore without it, delete it"
@@ -98,7 +98,7 @@ pub(super) async fn restore(
         }
         result => result?,
     };
-    let mut store = match found.clone() {
+    let mut store = match existing_store.clone() {
         Some(store) => store,
         None => infer_store(bucket).await?.ok_or_else(no_cluster_error)?,
     };
@@ -132,7 +132,7 @@ pub(super) async fn restore(
     };
     plan.clamp(&mut snapshots.groups);
     let mut warnings = std::mem::take(&mut snapshots.warnings);
-    if found.is_none() {
+    if existing_store.is_none() {
         warnings.push(
             "the object `store` was missing; check the bucket for rules that expire objects"
                 .to_owned(),

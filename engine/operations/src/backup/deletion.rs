@@ -28,11 +28,11 @@ type SecondPurges = BTreeMap<TopicId, Timestamp>;
 /// Advances all deletions. Has no timer while there are none.
 pub(super) async fn run(shard: Rc<Shard>) {
     shard.joined().wait().await;
-    let mut second = SecondPurges::new();
+    let mut second_purges = SecondPurges::new();
     loop {
         let changed = shard.service::<Backups>().changed.notified();
         let cluster = shard.metadata().cluster().clone();
-        second.retain(|id, _| cluster.deleted_topic(*id).is_some());
+        second_purges.retain(|id, _| cluster.deleted_topic(*id).is_some());
         let retry = shard
             .tiering()
             .settings()
@@ -40,11 +40,11 @@ pub(super) async fn run(shard: Rc<Shard>) {
             .min(MAX_RETRY_BACKOFF);
         let (mut result, mut pauses) = (Ok(()), Vec::new());
         for topic in cluster.deleted_topics() {
-            let due = purge_time(&shard, topic).or_else(|| second.get(&topic.id).copied());
+            let due = purge_time(&shard, topic).or_else(|| second_purges.get(&topic.id).copied());
             let due = due.filter(|at| *at > clock::timestamp());
             pauses.push(due.and_then(clock::until).unwrap_or(retry).min(MAX_PAUSE));
             if due.is_none() && is_responsible(&shard) {
-                result = advance(&shard, topic, &mut second).await.and(result);
+                result = advance(&shard, topic, &mut second_purges).await.and(result);
             }
             if result.as_ref().is_err_and(|it| {
                 it.code == ErrorCode::KafkaStorageError
@@ -76,7 +76,7 @@ pub(super) fn purge_time(shard: &Shard, topic: &DeletedTopic) -> Option<Timestam
 async fn advance(
     shard: &Shard,
     topic: &DeletedTopic,
-    second: &mut SecondPurges,
+    second_purges: &mut SecondPurges,
 ) -> Result<(), Rejection> {
     let (bucket, owner) = (
         &*shard.tiering().require_bucket()?,
@@ -111,7 +111,7 @@ async fn advance(
                 .await
                 .map_err(StoreError::from)?;
             let second_pass_at = after(clock::timestamp(), shard.tiering().settings().trash_grace);
-            if second.insert(topic.id, second_pass_at).is_none() {
+            if second_purges.insert(topic.id, second_pass_at).is_none() {
                 return Ok(());
             }
             bucket

@@ -84,7 +84,7 @@ impl MetadataSnapshot {
             topic.state == TopicState::Live && topic.was_tiered() && stored.get(*id) != Some(*topic)
         });
         let revision = self.revision;
-        let described = try_all(changed.filter_map(|(id, topic)| {
+        let descriptor_writes = try_all(changed.filter_map(|(id, topic)| {
             let (id, descriptor) = (
                 id.parse().ok()?,
                 Descriptor {
@@ -101,7 +101,7 @@ impl MetadataSnapshot {
                 }
             })
         }));
-        described.await?;
+        descriptor_writes.await?;
         let is_outdated = |it: &Self| it.revision <= revision && it.contents() != self.contents();
         document::update(bucket, &key, |stored| {
             Ok(stored.is_none_or(is_outdated).then(|| self.clone()))
@@ -177,7 +177,7 @@ fn topics_of(cluster: &Cluster, defaults: &SettingValues) -> BTreeMap<String, To
     let deleted = cluster.deleted_topics().map(|it| {
         (
             it.id.to_string(),
-            TopicRecord::of_deleted(it, defaults.clone()),
+            TopicRecord::describe_deleted(it, defaults.clone()),
         )
     });
     live.chain(deleted).collect()

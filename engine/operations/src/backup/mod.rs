@@ -80,7 +80,7 @@ impl Service for Backups {
         }
     }
 
-    fn configured(&self, _: &Rc<Shard>) {
+    fn config_reloaded(&self, _: &Rc<Shard>) {
         self.changed.notify();
     }
 

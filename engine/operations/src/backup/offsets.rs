@@ -87,7 +87,7 @@ impl OffsetsWriter {
                 || self
                     .0
                     .get(&log)
-                    .is_some_and(|(last_position, _)| *last_position == position)
+                    .is_some_and(|(previous, _)| *previous == position)
             {
                 continue;
             }
@@ -100,7 +100,7 @@ impl OffsetsWriter {
             if self
                 .0
                 .remove(&log)
-                .is_none_or(|(_, last_position)| last_position != digest)
+                .is_none_or(|(_, previous)| previous != digest)
             {
                 let generation = match verified {
                     Some(generation) => generation,
@@ -183,11 +183,11 @@ pub(super) async fn restore(
     topics: &[TopicPlan],
 ) -> Result<(), Rejection> {
     let topics = &BTreeMap::from_iter(topics.iter().map(|it| (it.id.to_string(), it)));
-    let queues = groups.iter().flat_map(|it| {
+    let rewinds = groups.iter().flat_map(|it| {
         let topics = it.share_topics.iter().filter_map(move |id| topics.get(id));
         topics.map(move |topic| rewind(shard, &it.group, topic))
     });
-    try_all(queues).await?;
+    try_all(rewinds).await?;
     let mut snapshots = BTreeMap::<PartitionId, OffsetsSnapshot>::new();
     for group in groups {
         let partition = Groups::of(shard).partition_of(&group.group).await?;

@@ -21,7 +21,7 @@ use super::{Backups, RESTORE_TIMEOUT, cluster, descriptors, invalid, retry, topi
 use crate::operations::{Caller, Intent};
 
 /// How long a request waits for its job. Clients time out later than this.
-const WAIT: Duration = Duration::from_secs(2);
+const MAX_JOB_WAIT: Duration = Duration::from_secs(2);
 
 /// Maximum partitions and warnings per response, which fit in a native message.
 const PAGE_LEN: usize = 5_000;
@@ -188,7 +188,7 @@ async fn page(shard: &Shard, id: u64, from: usize) -> Result<RestoreReport, Reje
         return Err(Rejection::new(ErrorCode::ResourceNotFound, message));
     };
     if job.result.get().is_none() {
-        or(job.finished.notified(), sleep(WAIT)).await;
+        or(job.finished.notified(), sleep(MAX_JOB_WAIT)).await;
     }
     let Some(result) = job.result.get() else {
         return Ok(RestoreReport {

@@ -94,7 +94,7 @@ impl TopicPlan {
 
     /// Adapts the topic to this cluster's brokers and defaults. Returns warnings.
     pub(super) fn adapt(&mut self, shard: &Shard) -> Vec<String> {
-        let (topic, mut notes) = (&mut self.topic, Vec::new());
+        let (topic, mut warnings) = (&mut self.topic, Vec::new());
         let brokers = shard
             .metadata()
             .cluster()
@@ -104,7 +104,7 @@ impl TopicPlan {
         if let Ok(brokers) = u32::try_from(brokers.max(1))
             && brokers < topic.replication
         {
-            notes.push(format!(
+            warnings.push(format!(
                 "the replication factor is {brokers} instead of {}",
                 topic.replication
             ));
@@ -115,27 +115,27 @@ impl TopicPlan {
             .get("min.insync.replicas")
             .and_then(|it| it.parse::<u32>().ok());
         if minimum > Some(topic.replication) {
-            notes.push("min.insync.replicas exceeds the replication factor".to_owned());
+            warnings.push("min.insync.replicas exceeds the replication factor".to_owned());
         }
         if let Some(source) = topic.overrides.get(TIERING_SOURCE)
             && shard.tiering().source_bucket(source).is_none()
         {
-            notes.push(format!(
+            warnings.push(format!(
                 "it cannot be read until remote.storage.sources has `{source}`"
             ));
         }
         let defaults = retention_defaults(&shard.metadata().defaults());
         for (name, value) in &topic.defaults {
             if defaults.get(name) != Some(value) && !topic.overrides.contains_key(name) {
-                notes.push(format!(
+                warnings.push(format!(
                     "the former default {name}={value} becomes a topic setting"
                 ));
                 topic.overrides.insert(name.clone(), value.clone());
             }
         }
-        notes
+        warnings
             .into_iter()
-            .map(|note| format!("topic `{}`: {note}", topic.name))
+            .map(|warning| format!("topic `{}`: {warning}", topic.name))
             .collect()
     }
 
@@ -352,7 +352,12 @@ async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicReco
     let deleted = cluster
         .deleted_topics()
         .filter(|it| is_own && is_requested(&it.id));
-    let deleted = deleted.map(|it| (it.id, TopicRecord::of_deleted(it, SettingValues::new())));
+    let deleted = deleted.map(|it| {
+        (
+            it.id,
+            TopicRecord::describe_deleted(it, SettingValues::new()),
+        )
+    });
     let is_match =
         |it: &TopicRecord| it.name == *name && it.is_tiered() && it.state != TopicState::Purging;
     let mut matches = stored.chain(deleted).filter(|(_, it)| is_match(it));

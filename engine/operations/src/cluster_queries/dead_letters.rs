@@ -84,7 +84,7 @@ impl ClusterQueries {
             letters.extend(
                 page.records
                     .iter()
-                    .filter_map(|it| letter(group, partition, it)),
+                    .filter_map(|it| parse_letter(group, partition, it)),
             );
             if let Some(next) = letters.get(PAGE_LETTERS) {
                 offset = next.offset.0;
@@ -165,7 +165,11 @@ impl ClusterQueries {
 }
 
 /// Parses a record of a dead-letter topic. Returns `None` unless it is a letter of this group.
-pub(super) fn letter(group: &str, partition: u32, record: &StoredRecord) -> Option<DeadLetter> {
+pub(super) fn parse_letter(
+    group: &str,
+    partition: u32,
+    record: &StoredRecord,
+) -> Option<DeadLetter> {
     let preview =
         |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(PREVIEW_LEN)]).into_owned();
     let text = |name| header(record, name).map(preview);

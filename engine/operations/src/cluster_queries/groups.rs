@@ -25,7 +25,7 @@ impl ClusterQueries {
         caller: &Caller<'_>,
     ) -> Result<(Vec<GroupSummary>, Vec<FailedBroker>), Rejection> {
         let (coordinators, mut failed_brokers) = self.coordinators();
-        let mut groups = progress::all(&self.shard, caller).await?;
+        let mut groups = progress::list(&self.shard, caller).await?;
         let responses = self
             .call_all(caller, coordinators, &ClusterQuery::Groups)
             .await;
@@ -36,7 +36,7 @@ impl ClusterQueries {
                 .flat_map(|(_, response): (_, Vec<_>)| response),
         );
         failed_brokers.extend(responses.1);
-        let partitions = groups.iter_mut().flat_map(|reading| &mut reading.places);
+        let partitions = groups.iter_mut().flat_map(|summary| &mut summary.places);
         failed_brokers.extend(self.find_remote_end_offsets(caller, partitions).await);
         Ok((groups, failed_brokers))
     }
@@ -53,16 +53,16 @@ impl ClusterQueries {
         group: &str,
     ) -> Result<(GroupSummary, BrokerId, Vec<FailedBroker>), Rejection> {
         let coordinator = self.coordinator(caller, group).await?;
-        let mut reading = match coordinator == self.shard.broker() {
+        let mut summary = match coordinator == self.shard.broker() {
             true => progress::describe(&self.shard, caller, group).await?,
             false => {
                 let query = ClusterQuery::Group(group.to_owned());
                 self.call(caller, coordinator, &query).await?
             }
         };
-        let failed_brokers = self.find_remote_end_offsets(caller, reading.places.iter_mut());
+        let failed_brokers = self.find_remote_end_offsets(caller, summary.places.iter_mut());
         let failed_brokers = failed_brokers.await;
-        Ok((reading, coordinator, failed_brokers))
+        Ok((summary, coordinator, failed_brokers))
     }
 
     /// Sets the offsets of an empty group. Returns one error code per offset, in order.
@@ -131,7 +131,7 @@ impl ClusterQueries {
         leaders.dedup();
         let leaderless = leaders.contains(&None).then(|| FailedBroker {
             broker: self.shard.broker(),
-            why: "some groups have no coordinator at present".to_owned(),
+            reason: "some groups have no coordinator at present".to_owned(),
             is_unavailable: false,
         });
         let leaders = leaders.into_iter().flatten();

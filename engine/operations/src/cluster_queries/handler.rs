@@ -99,14 +99,16 @@ async fn respond(
         }
         ClusterQuery::Partitions(partitions) => {
             let logs = partitions.into_iter().map(LogId::from);
-            let results = figures::of_open(shard, logs.collect()).await?.into_iter();
+            let results = figures::of_open_logs(shard, logs.collect())
+                .await?
+                .into_iter();
             let results = results.map(|(log, figures)| (Partition::from(log), figures));
             to_json(results.collect::<Vec<_>>())
         }
         ClusterQuery::Groups => {
-            let items = progress::all(shard, caller).await?;
-            let partition_count: usize = items.iter().map(|it| it.places.len()).sum();
-            offload(items.len() + partition_count, move || {
+            let items = progress::list(shard, caller).await?;
+            let group_partitions: usize = items.iter().map(|it| it.places.len()).sum();
+            offload(items.len() + group_partitions, move || {
                 to_json(limit_partitions(items))
             })
             .await
@@ -116,9 +118,9 @@ async fn respond(
             let group = progress::describe(shard, caller, &group).await?;
             offload(group.places.len() + group.size, move || to_json(group)).await
         }
-        ClusterQuery::Ends(mut partition_count) => {
-            progress::find_ends(shard, partition_count.iter_mut()).await;
-            offload(partition_count.len(), move || to_json(partition_count)).await
+        ClusterQuery::Ends(mut group_partitions) => {
+            progress::find_ends(shard, group_partitions.iter_mut()).await;
+            offload(group_partitions.len(), move || to_json(group_partitions)).await
         }
         ClusterQuery::PartitionEnds(partition) => {
             to_json(browse::ends(shard, caller, partition.into()).await?)
@@ -211,7 +213,7 @@ pub(super) async fn broker_status(shard: &Rc<Shard>) -> Result<BrokerOverview, R
         in_records: traffic.in_records,
         out_bytes: traffic.out_bytes,
         out_records: traffic.out_records,
-        acknowledged: traffic.acknowledged,
+        acknowledged: traffic.ack_latencies,
         troubles: observe::problems(shard).await?,
         storage: health.storage.clone(),
         health,
@@ -233,10 +235,10 @@ async fn topics(shard: &Rc<Shard>) -> Result<Vec<TopicOverview>, Rejection> {
 
 fn limit_partitions(mut groups: Vec<progress::GroupSummary>) -> Vec<progress::GroupSummary> {
     let mut partitions = 0;
-    for reading in &mut groups {
-        partitions += reading.places.len();
+    for group in &mut groups {
+        partitions += group.places.len();
         if partitions > MAX_GROUP_PARTITIONS {
-            reading.places.clear();
+            group.places.clear();
         }
     }
     groups

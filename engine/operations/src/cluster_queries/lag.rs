@@ -171,7 +171,7 @@ impl ClusterQueries {
             pace.step().await;
         }
         let caller = Caller::of_broker(self.shard.broker(), self.shard.audit());
-        let mut ends = HashMap::default();
+        let mut ranges = HashMap::default();
         for (leader, logs) in by_leader {
             for logs in Vec::from_iter(logs).chunks(PARTITIONS_PER_QUERY) {
                 if let Some(leader) = leader {
@@ -179,13 +179,13 @@ impl ClusterQueries {
                         ClusterQuery::Partitions(logs.iter().map(|it| (*it).into()).collect());
                     let results = self.call::<Vec<(Partition, Figures)>>(&caller, leader, &query);
                     let results = results.await.into_iter().flatten();
-                    ends.extend(
+                    ranges.extend(
                         results
                             .map(|(log, it)| (LogId::from(log), it.log_start..it.high_watermark)),
                     );
                 } else {
-                    let results = figures::of_open(&self.shard, logs.to_vec()).await?;
-                    ends.extend(
+                    let results = figures::of_open_logs(&self.shard, logs.to_vec()).await?;
+                    ranges.extend(
                         results
                             .into_iter()
                             .map(|(log, it)| (log, it.log_start..it.high_watermark)),
@@ -193,7 +193,7 @@ impl ClusterQueries {
                 }
             }
         }
-        Ok(ends)
+        Ok(ranges)
     }
 }
 

@@ -67,7 +67,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The default address of a broker's console.
-const CONSOLE: &str = "127.0.0.1:9645";
+const DEFAULT_CONSOLE_ADDRESS: &str = "127.0.0.1:9645";
 
 /// Maximum brokers queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
@@ -80,7 +80,7 @@ pub struct ClusterQueries {
 
 /// A broker that failed to respond.
 struct Outage {
-    why: Rejection,
+    reason: Rejection,
     since: Instant,
     is_probing: bool,
 }
@@ -89,7 +89,7 @@ struct Outage {
 #[derive(Clone, Debug)]
 pub struct FailedBroker {
     pub broker: BrokerId,
-    pub why: String,
+    pub reason: String,
     /// Whether it did not respond at all.
     pub is_unavailable: bool,
 }
@@ -114,7 +114,7 @@ impl ClusterQueries {
 
     /// Returns this broker's status, as it would be reported to other brokers.
     #[boxed]
-    pub async fn own(&self) -> Result<BrokerOverview, Rejection> {
+    pub async fn local_status(&self) -> Result<BrokerOverview, Rejection> {
         handler::broker_status(&self.shard).await
     }
 
@@ -145,7 +145,7 @@ impl ClusterQueries {
                 Err(rejection) => failed_brokers.push(FailedBroker {
                     broker,
                     is_unavailable: is_unavailable(rejection.code),
-                    why: rejection.message,
+                    reason: rejection.message,
                 }),
             }
         }
@@ -226,7 +226,7 @@ impl ClusterQueries {
             && is_unavailable(reason.code)
         {
             let outage = Outage {
-                why: reason.clone(),
+                reason: reason.clone(),
                 since: millrace_runtime::now(),
                 is_probing: false,
             };
@@ -276,7 +276,7 @@ impl ClusterQueries {
             outage.is_probing = true;
             self.shard.spawn(Rc::clone(self).probe(broker));
         }
-        Err(outage.why.clone())
+        Err(outage.reason.clone())
     }
 
     async fn probe(self: Rc<Self>, broker: BrokerId) {
@@ -306,7 +306,7 @@ impl ClusterQueries {
         };
         let host = host.unwrap_or_else(|| "its machine".to_owned());
         let message = format!(
-            "broker {broker} runs a different release; use its own console, by default http://{CONSOLE}/ on {host}"
+            "broker {broker} runs a different release; use its own console, by default http://{DEFAULT_CONSOLE_ADDRESS}/ on {host}"
         );
         Rejection::new(ErrorCode::UnsupportedVersion, message)
     }

@@ -46,7 +46,7 @@ impl ClusterQueries {
     pub async fn latencies(self: &Rc<Self>, query: &str) -> Result<Document, PageError> {
         let query = Query::parse(query, HistReport::KEYS)?;
         let sections = HistReport::parse(&self.shard, &query)?;
-        Box::pin(self.merged(&sections[0], &query)).await
+        Box::pin(self.merged_report(&sections[0], &query)).await
     }
 
     async fn report<R: Report>(
@@ -61,7 +61,9 @@ impl ClusterQueries {
             return Err(PageError::Missing(message));
         }
         let mut sections = R::parse(&self.shard, &query)?;
-        let merged = sections.iter().map(|section| self.merged(section, &query));
+        let merged = sections
+            .iter()
+            .map(|section| self.merged_report(section, &query));
         let documents = join::all(merged, MAX_CONCURRENCY).await.into_iter();
         let mut documents = documents.collect::<Result<Vec<_>, _>>()?;
         for document in &mut documents {
@@ -75,7 +77,10 @@ impl ClusterQueries {
     }
 
     /// Returns the brokers that the query selects, and all others.
-    fn selected(&self, query: &Query<'_>) -> Result<(Vec<BrokerId>, Vec<BrokerId>), PageError> {
+    fn select_brokers(
+        &self,
+        query: &Query<'_>,
+    ) -> Result<(Vec<BrokerId>, Vec<BrokerId>), PageError> {
         let local_id = self.shard.broker();
         let mut brokers = self.other_brokers();
         brokers.push(local_id);
@@ -94,13 +99,13 @@ impl ClusterQueries {
         }
     }
 
-    async fn merged<R: Report>(
+    async fn merged_report<R: Report>(
         self: &Rc<Self>,
         report: &R,
         query: &Query<'_>,
     ) -> Result<R::Document, PageError> {
         let (local_id, path) = (self.shard.broker(), &report.path(query));
-        let (selected, others) = self.selected(query)?;
+        let (selected, others) = self.select_brokers(query)?;
         let peers = selected.iter().copied().filter(|id| *id != local_id);
         let peers = peers.map(|id| async move { (id, self.peer_report::<R>(id, path).await) });
         let local = async {

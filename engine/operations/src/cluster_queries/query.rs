@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::observe::{SetAside, TopicFilter};
 use crate::operations::as_text;
 use crate::operations::browse::RecordRange;
-use crate::operations::figures::Sum;
+use crate::operations::figures::TopicFigures;
 use crate::operations::produce::NewRecord;
 use crate::operations::records::Position;
 use crate::operations::stored_records::Base64;
@@ -49,7 +49,7 @@ pub enum ClusterQuery {
     Group(String),
     /// The end offset and next timestamp of a group's partitions. Returns the entries, filled in.
     Ends(Vec<crate::operations::progress::PartitionProgress>),
-    /// The readable range of a partition. Returns `browse::Ends`.
+    /// The readable range of a partition. Returns `browse::ReadableRange`.
     PartitionEnds(Partition),
     /// A page of a partition's records. Returns a `RecordPage`.
     Read(Partition, RecordRange),
@@ -182,7 +182,7 @@ impl BrokerOverview {
 
 /// A topic's totals on one broker.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct TopicOverview(#[serde(with = "as_text")] pub TopicId, pub Sum);
+pub struct TopicOverview(#[serde(with = "as_text")] pub TopicId, pub TopicFigures);
 
 /// The result of an offset lookup, or an error code and message.
 pub(crate) type OffsetResult = Result<Option<u64>, (i16, String)>;

@@ -13,7 +13,7 @@ use millrace_runtime::collections::HashMap;
 
 use super::query::{OffsetResult, Part, rejection};
 use super::{ClusterQueries, ClusterQuery, FailedBroker, Partition};
-use crate::operations::browse::{self, Ends, RecordPage, RecordRange};
+use crate::operations::browse::{self, ReadableRange, RecordPage, RecordRange};
 use crate::operations::figures::{self, Figures};
 use crate::operations::produce::{self, NewRecord};
 use crate::operations::readers::Isolation;
@@ -43,7 +43,11 @@ impl ClusterQueries {
 
     /// Like [`browse::ends`], for a partition on any broker.
     #[boxed]
-    pub async fn ends(self: &Rc<Self>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Rejection> {
+    pub async fn ends(
+        self: &Rc<Self>,
+        caller: &Caller<'_>,
+        log: LogId,
+    ) -> Result<ReadableRange, Rejection> {
         match self.remote_broker_for(log)? {
             None => browse::ends(&self.shard, caller, log).await,
             Some(broker) => {
@@ -93,7 +97,7 @@ impl ClusterQueries {
                 Err(_) => {}
             }
         }
-        let mut results = figures::of_open(&self.shard, local).await?;
+        let mut results = figures::of_open_logs(&self.shard, local).await?;
         let queries = remote.into_iter();
         let queries = queries.map(|(broker, logs)| (broker, ClusterQuery::Partitions(logs)));
         let (responses, failed_brokers) = self
@@ -118,18 +122,18 @@ impl ClusterQueries {
     ) -> Vec<Result<Option<Offset>, Rejection>> {
         let mut results: Vec<Option<Result<Option<Offset>, Rejection>>> = Vec::new();
         results.resize_with(queries.len(), || None);
-        let mut of_leader: HashMap<_, Queries> = HashMap::default();
+        let mut by_leader: HashMap<_, Queries> = HashMap::default();
         for (at, (log, position)) in queries.into_iter().enumerate() {
             match self.leader(log) {
                 Ok(leader) => {
-                    let (partitions, queries) = of_leader.entry(leader).or_default();
-                    partitions.push(at);
+                    let (indexes, queries) = by_leader.entry(leader).or_default();
+                    indexes.push(at);
                     queries.push((log, position));
                 }
                 Err(rejection) => results[at] = Some(Err(rejection)),
             }
         }
-        for (leader, (partitions, queries)) in of_leader {
+        for (leader, (indexes, queries)) in by_leader {
             let responses = match leader {
                 None => {
                     let queries = queries.into_iter();
@@ -144,11 +148,11 @@ impl ClusterQueries {
                 }
                 Some(leader) => self.find_remote(caller, leader, queries).await,
             };
-            for (at, response) in partitions.into_iter().zip(responses) {
+            for (at, response) in indexes.into_iter().zip(responses) {
                 results[at] = Some(response);
             }
         }
-        let unanswered = || {
+        let missing_result = || {
             Rejection::new(
                 ErrorCode::UnknownServerError,
                 "the leader returned no result",
@@ -156,7 +160,7 @@ impl ClusterQueries {
         };
         let results = results.into_iter();
         results
-            .map(|response| response.unwrap_or_else(|| Err(unanswered())))
+            .map(|response| response.unwrap_or_else(|| Err(missing_result())))
             .collect()
     }
 

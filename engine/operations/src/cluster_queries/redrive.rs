@@ -36,8 +36,8 @@ use millrace_wire::{DeadLetter, Redriven};
 use serde::{Deserialize, Serialize};
 
 use super::dead_letters::{
-    HEADER_PREFIX, PendingStep, Progress, REQUEST_TIME_LIMIT, as_broker, header, letter,
-    load_progress, store_progress,
+    HEADER_PREFIX, PendingStep, Progress, REQUEST_TIME_LIMIT, as_broker, header, load_progress,
+    parse_letter, store_progress,
 };
 use super::{ClusterQueries, ClusterQuery, MAX_CONCURRENCY};
 use crate::operations::stored_records::{Base64, StoredPage, StoredRecord};
@@ -318,7 +318,8 @@ impl RedriveRun {
             }
             for record in page.records.into_iter().take_while(|it| it.offset < end) {
                 pace.step().await;
-                let Some(letter) = letter(&self.redrive.group, log.partition.0, &record) else {
+                let Some(letter) = parse_letter(&self.redrive.group, log.partition.0, &record)
+                else {
                     continue;
                 };
                 step.end = record.offset;

@@ -39,7 +39,7 @@ pub(super) fn min_bytes() -> u64 {
 
 /// The log may grow to this multiple of the state's size, so that checkpoints are a fraction of all
 /// writes.
-const LOG_TO_STATE: u64 = 3;
+const MAX_LOG_TO_STATE_RATIO: u64 = 3;
 
 /// The target size of one checkpoint batch, well below the batch size limit.
 const PART_BYTES: usize = 512 << 10;
@@ -82,7 +82,7 @@ impl Checkpoints {
     pub(super) fn begin(&self, state: Vec<LogBatch>, bytes: u64, start: Offset) -> bool {
         let records = state.iter().flat_map(records);
         let len: u64 = records.map(|record| len_of(record) as u64).sum();
-        let due_at = (len * LOG_TO_STATE).max(min_bytes());
+        let due_at = (len * MAX_LOG_TO_STATE_RATIO).max(min_bytes());
         self.due_at.set(due_at);
         if bytes < due_at {
             return false;
@@ -118,7 +118,7 @@ impl Checkpoints {
     }
 
     /// Records that a part is durable.
-    pub(super) fn part_is_durable(&self) {
+    pub(super) fn mark_part_durable(&self) {
         if let Some(checkpoint) = self.running.borrow_mut().as_mut() {
             checkpoint.in_flight -= 1;
         }
@@ -153,8 +153,8 @@ fn parts(state: Vec<LogBatch>) -> Vec<LogBatch> {
                 epoch,
                 records,
             } => {
-                let cut = split_into_parts(records).into_iter();
-                all.extend(cut.map(|records| LogBatch::InTransaction {
+                let chunks = split_into_parts(records).into_iter();
+                all.extend(chunks.map(|records| LogBatch::InTransaction {
                     producer,
                     epoch,
                     records,
@@ -245,7 +245,7 @@ mod tests {
             assert_eq!(checkpoints.next_parts().len(), window);
             for _ in 0..window {
                 assert_eq!(checkpoints.take_start(), None);
-                checkpoints.part_is_durable();
+                checkpoints.mark_part_durable();
             }
         }
         assert!(!checkpoints.is_appending());

@@ -40,7 +40,7 @@ pub struct Coordinator<M: Machine> {
     inputs: RefCell<VecDeque<QueuedInput<M>>>,
     /// Whether an input is being handled. New inputs are queued meanwhile.
     is_busy: Cell<bool>,
-    has_ended: Cell<bool>,
+    is_discarded: Cell<bool>,
     waiting: RefCell<HashMap<Ticket, ResponseSender<M::Response>>>,
     next_ticket: Cell<u64>,
     coordinator_log: CoordinatorLog,
@@ -69,7 +69,7 @@ impl<M: Machine> Settle for Completion<M> {
             ErrorCode::None => Ok(()),
             code => Err(code),
         };
-        coordinator.coordinator_log.settle(slot.0, result);
+        coordinator.coordinator_log.record_result(slot.0, result);
         coordinator.run();
     }
 }
@@ -92,7 +92,7 @@ impl<M: Machine> Coordinator<M> {
             machine: RefCell::new(machine),
             inputs: RefCell::default(),
             is_busy: Cell::new(true),
-            has_ended: Cell::new(false),
+            is_discarded: Cell::new(false),
             waiting: RefCell::default(),
             next_ticket: Cell::new(0),
             coordinator_log,
@@ -121,8 +121,8 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Returns whether its machine has been discarded.
-    pub(super) fn has_ended(&self) -> bool {
-        self.has_ended.get()
+    pub(super) fn is_discarded(&self) -> bool {
+        self.is_discarded.get()
     }
 
     /// Accesses the machine directly, bypassing the input queue.
@@ -135,13 +135,13 @@ impl<M: Machine> Coordinator<M> {
     pub(super) async fn once_stalled<T>(
         &self,
         shard: &Shard,
-        check: impl FnOnce(&mut M) -> T,
+        inspect: impl FnOnce(&mut M) -> T,
     ) -> T {
         shard
             .directories()
             .until_stalled(&self.partition().directory())
             .await;
-        self.machine(check)
+        self.machine(inspect)
     }
 
     /// Sends a request to the machine. Dropping the future withdraws the request.
@@ -160,24 +160,24 @@ impl<M: Machine> Coordinator<M> {
     ) -> ResponseFuture<M> {
         let ticket = Ticket(self.next_ticket.get());
         self.next_ticket.set(ticket.0 + 1);
-        let (response, awaited) = channel(ticket, self);
-        if self.has_ended.get() {
-            response.deliver(M::moved());
-            return awaited;
+        let (sender, future) = channel(ticket, self);
+        if self.is_discarded.get() {
+            sender.deliver(M::not_coordinator());
+            return future;
         }
-        self.waiting.borrow_mut().insert(ticket, response);
+        self.waiting.borrow_mut().insert(ticket, sender);
         let input = request(ticket);
         self.inputs
             .borrow_mut()
             .push_back(QueuedInput { input, guard });
         self.run();
-        awaited
+        future
     }
 
     /// Withdraws a request whose response is no longer awaited.
     pub(super) fn withdraw(self: &Rc<Self>, ticket: Ticket) {
-        let waited = self.waiting.borrow_mut().remove(&ticket);
-        if waited.is_some() {
+        let sender = self.waiting.borrow_mut().remove(&ticket);
+        if sender.is_some() {
             self.feed(M::to_input(ShellEvent::Withdrawn(ticket)));
         }
     }
@@ -203,7 +203,7 @@ impl<M: Machine> Coordinator<M> {
 
     /// Queues an input for the machine.
     pub(super) fn feed(self: &Rc<Self>, input: M::Input) {
-        if self.has_ended.get() {
+        if self.is_discarded.get() {
             return;
         }
         let guard = None;
@@ -223,7 +223,7 @@ impl<M: Machine> Coordinator<M> {
         if self.is_busy.replace(true) {
             return;
         }
-        while !self.has_ended.get() && self.step(&shard) {}
+        while !self.is_discarded.get() && self.step(&shard) {}
         self.is_busy.set(false);
     }
 
@@ -235,7 +235,7 @@ impl<M: Machine> Coordinator<M> {
         }
         let is_due = self.checkpoints.is_due(self.coordinator_log.bytes());
         if is_due || self.checkpoints.is_appending() {
-            if self.coordinator_log.is_settled() {
+            if self.coordinator_log.is_idle() {
                 self.write_checkpoint(shard);
                 return true;
             }
@@ -258,12 +258,12 @@ impl<M: Machine> Coordinator<M> {
     fn handle_write_result(self: &Rc<Self>, shard: &Rc<Shard>, result: WriteResult) {
         match (result.purpose, result.result) {
             (Purpose::Machine(write), _) => self.handle(shard, M::to_input(result.to_event(write))),
-            (Purpose::Checkpoint, Ok(())) => self.checkpoints.part_is_durable(),
+            (Purpose::Checkpoint, Ok(())) => self.checkpoints.mark_part_durable(),
             (Purpose::Checkpoint, Err(_)) => {}
         }
         match result.result {
             Ok(()) => self.advance_log_start(shard),
-            Err(code) => self.end(shard, code),
+            Err(code) => self.discard_and_reload(shard, code),
         }
     }
 
@@ -279,7 +279,7 @@ impl<M: Machine> Coordinator<M> {
     fn execute(self: &Rc<Self>, shard: &Rc<Shard>, effects: Vec<M::Effect>) {
         let now = shard.coordinators::<M>().now();
         for effect in effects {
-            match M::sort(effect) {
+            match M::to_shell_effect(effect) {
                 Effect::Append { write, batch } => {
                     let purpose = Purpose::Machine(write);
                     self.coordinator_log
@@ -295,8 +295,8 @@ impl<M: Machine> Coordinator<M> {
     fn respond(&self, ticket: Ticket, response: M::Response) {
         // The request may have been withdrawn before the machine responded.
         let waiting = self.waiting.borrow_mut().remove(&ticket);
-        if let Some(reply) = waiting {
-            reply.deliver(response);
+        if let Some(sender) = waiting {
+            sender.deliver(response);
         }
     }
 
@@ -331,23 +331,23 @@ impl<M: Machine> Coordinator<M> {
 
     /// Discards the machine after a failed write and reloads it. State that is not in the log is
     /// lost, and waiting clients must retry.
-    fn end(self: &Rc<Self>, shard: &Rc<Shard>, reason: ErrorCode) {
+    fn discard_and_reload(self: &Rc<Self>, shard: &Rc<Shard>, reason: ErrorCode) {
         let partition = self.coordinator_log.partition().name();
         let kind = M::KIND;
         millrace_log::warn!(partition, error = %reason, "{kind} could not be written and are being reloaded");
-        self.retire();
+        self.discard();
         shard.metrics().count(M::COUNTERS.write_failures);
         shard.coordinators::<M>().reload(shard, self, reason);
     }
 
     /// Discards the machine permanently. Waiting clients must look up the coordinator again.
-    pub(super) fn retire(&self) {
-        self.has_ended.set(true);
+    pub(super) fn discard(&self) {
+        self.is_discarded.set(true);
         self.deadline_timer.stop();
         self.inputs.borrow_mut().clear();
         let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-        for response in waiting.into_values() {
-            response.deliver(M::moved());
+        for sender in waiting.into_values() {
+            sender.deliver(M::not_coordinator());
         }
     }
 }

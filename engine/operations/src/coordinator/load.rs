@@ -21,7 +21,7 @@ use super::checkpoint::{Checkpoints, min_bytes};
 use super::coordinator::Coordinator;
 use super::log::CoordinatorLog;
 use super::machine::{Machine, ReplayEntry};
-use crate::log_io::all_committed;
+use crate::log_io::wait_until_committed;
 
 /// Bytes read from the log at a time.
 const READ_LEN: usize = 256 << 10;
@@ -56,10 +56,10 @@ pub(super) async fn load<M: Machine>(
     partition.leadership().await;
     // The machine's state is valid for this epoch only. A new one may begin during replay.
     let epoch = partition.leader_epoch();
-    M::quiesced(shard, log, epoch).await;
+    M::wait_for_predecessor(shard, log, epoch).await;
     let mut machine = M::new(shard, epoch);
     begin_epoch(&partition);
-    all_committed(&partition).await?;
+    wait_until_committed(&partition).await?;
     let stats = replay(&partition, &mut machine).await?;
     let mut effects = Vec::new();
     // Nothing is awaited from here on, so no metadata change can be missed.
@@ -113,7 +113,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
         growth: None,
         reception: Reception::default(),
         received_at: now,
-        turn: now,
+        dequeued_at: now,
         completion: Rc::new(IgnoreResult),
         slot: LaneSlot(0),
         acks: Acks::All,

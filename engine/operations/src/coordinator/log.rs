@@ -3,7 +3,7 @@
 //! **Invariant:** after a failed append, nothing more from the same machine reaches the log, even
 //! if the log recovers before the machine learns of the failure. The durable records are therefore
 //! always a prefix of what the machine requested, and replaying them is correct.
-//! **Invariant:** the machine learns of a failed write only after all earlier writes are settled.
+//! **Invariant:** the machine learns of a failed write only after all earlier writes have completed.
 //! So none of its writes is in flight when it is discarded.
 
 use std::cell::{Cell, RefCell};
@@ -60,7 +60,7 @@ pub(super) struct CoordinatorLog {
     appends: RefCell<VecDeque<Append>>,
     first: Cell<u64>,
     /// The error that stops all further appends.
-    failed: Cell<Option<ErrorCode>>,
+    failure: Cell<Option<ErrorCode>>,
     builder: RefCell<BatchBuilder>,
     /// The guard under which the next transactional batch may open its transaction.
     guard: Cell<Option<Guard>>,
@@ -77,7 +77,7 @@ impl CoordinatorLog {
             partition,
             appends: RefCell::default(),
             first: Cell::new(0),
-            failed: Cell::new(None),
+            failure: Cell::new(None),
             builder: RefCell::default(),
             guard: Cell::new(None),
             bytes: Cell::new(bytes),
@@ -107,12 +107,12 @@ impl CoordinatorLog {
         self.appends
             .borrow_mut()
             .push_back(Append { purpose, result });
-        let appended = match self.failed.get() {
+        let appended = match self.failure.get() {
             Some(code) => Err(code),
             None => self.send(batch, now, completion, LaneSlot(number)),
         };
         if let Err(code) = appended {
-            self.settle(number, Err(code));
+            self.record_result(number, Err(code));
         }
     }
 
@@ -124,7 +124,7 @@ impl CoordinatorLog {
         slot: LaneSlot,
     ) -> Result<(), ErrorCode> {
         let built;
-        let sent = match batch {
+        let input = match batch {
             LogBatch::Records(records) => {
                 built = self.build(records, now, None)?;
                 BatchInput::Batch(&built)
@@ -142,12 +142,12 @@ impl CoordinatorLog {
         };
         let started_at = millrace_runtime::now();
         let produced = ProducedBatch {
-            sent,
+            sent: input,
             memory: None,
             growth: None,
             reception: Reception::default(),
             received_at: started_at,
-            turn: started_at,
+            dequeued_at: started_at,
             completion: Rc::clone(completion),
             slot,
             acks: Acks::All,
@@ -179,11 +179,11 @@ impl CoordinatorLog {
     }
 
     /// Records the result of an append.
-    pub(super) fn settle(&self, number: u64, result: Result<(), ErrorCode>) {
+    pub(super) fn record_result(&self, number: u64, result: Result<(), ErrorCode>) {
         if let Err(code) = result
-            && self.failed.get().is_none()
+            && self.failure.get().is_none()
         {
-            self.failed.set(Some(code));
+            self.failure.set(Some(code));
         }
         let at = number.checked_sub(self.first.get());
         let at = at.and_then(|at| usize::try_from(at).ok());
@@ -202,7 +202,7 @@ impl CoordinatorLog {
     }
 
     /// Returns whether no append is pending.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.appends.borrow().is_empty()
     }
 

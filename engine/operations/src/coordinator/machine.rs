@@ -68,10 +68,10 @@ pub trait Machine: Sized + 'static {
     fn to_input(event: ShellEvent) -> Self::Input;
 
     /// Converts an effect to the shell's representation.
-    fn sort(effect: Self::Effect) -> Effect<Self>;
+    fn to_shell_effect(effect: Self::Effect) -> Effect<Self>;
 
     /// Returns the response that makes a client look up its coordinator again.
-    fn moved() -> Self::Response;
+    fn not_coordinator() -> Self::Response;
 
     /// Carries out a machine-specific action.
     fn execute(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, action: Self::Action);
@@ -92,7 +92,11 @@ pub trait Machine: Sized + 'static {
 
     /// Waits until nothing that an earlier machine of this log started in the same epoch can still
     /// take effect.
-    fn quiesced(shard: &Rc<Shard>, log: LogId, epoch: LeaderEpoch) -> impl Future<Output = ()> {
+    fn wait_for_predecessor(
+        shard: &Rc<Shard>,
+        log: LogId,
+        epoch: LeaderEpoch,
+    ) -> impl Future<Output = ()> {
         let _ = (shard, log, epoch);
         async {}
     }

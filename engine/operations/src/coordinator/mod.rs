@@ -134,7 +134,7 @@ impl<M: Machine> Service for Coordinators<M> {
         M::cluster_changed(self, shard, changes);
     }
 
-    fn configured(&self, shard: &Rc<Shard>) {
+    fn config_reloaded(&self, shard: &Rc<Shard>) {
         M::configured(self, shard);
     }
 
@@ -177,11 +177,15 @@ impl<M: Machine> Coordinators<M> {
     }
 
     /// Returns the coordinator, loading it if necessary.
-    async fn loaded(&self, shard: &Rc<Shard>, log: LogId) -> Result<Rc<Coordinator<M>>, Rejection> {
+    async fn get_or_load(
+        &self,
+        shard: &Rc<Shard>,
+        log: LogId,
+    ) -> Result<Rc<Coordinator<M>>, Rejection> {
         if let Some(Slot::Loaded(coordinator)) = self.slots.borrow().get(&log) {
             return Ok(Rc::clone(coordinator));
         }
-        let too_long = async {
+        let timed_out = async {
             sleep(LOAD_WAIT).await;
             let message = format!(
                 "the {} of this coordinator are being loaded; try again",
@@ -192,7 +196,7 @@ impl<M: Machine> Coordinators<M> {
                 message,
             ))
         };
-        or(self.wait_until_loaded(shard, log), too_long).await
+        or(self.wait_until_loaded(shard, log), timed_out).await
     }
 
     async fn wait_until_loaded(
@@ -224,17 +228,17 @@ impl<M: Machine> Coordinators<M> {
     // Not inlined, so that the protocol crates share this crate's instances.
     #[inline(never)]
     fn begin_load(&self, shard: &Rc<Shard>, log: LogId, load_reason: LoadReason) {
-        let task = Rc::clone(shard);
+        let task_shard = Rc::clone(shard);
         shard.spawn_catch_up_detached(async move {
             if let LoadReason::AfterFailure(pause) = load_reason {
                 sleep(pause).await;
             }
-            let epoch = task.metadata().leading_epoch(log).ok();
-            let slot = match load::load::<M>(&task, log, load_reason).await {
-                Ok(coordinator) if coordinator.has_ended() => return,
+            let epoch = task_shard.metadata().leading_epoch(log).ok();
+            let slot = match load::load::<M>(&task_shard, log, load_reason).await {
+                Ok(coordinator) if coordinator.is_discarded() => return,
                 Ok(coordinator) => Slot::Loaded(coordinator),
                 Err(rejection) if rejection.code == ErrorCode::NotLeaderOrFollower => {
-                    let coordinators = task.coordinators::<M>();
+                    let coordinators = task_shard.coordinators::<M>();
                     // This broker may be about to lead, and deadlines must fire without a request,
                     // so check again after a pause. The slot stays occupied meanwhile, or a waiting
                     // request would start the next load at once.
@@ -242,10 +246,10 @@ impl<M: Machine> Coordinators<M> {
                     sleep(LOAD_BACKOFF).await;
                     coordinators.slots.borrow_mut().remove(&log);
                     coordinators.changed.notify();
-                    return coordinators.leadership_changed(&task, log);
+                    return coordinators.leadership_changed(&task_shard, log);
                 }
                 Err(rejection) => {
-                    let name = partition_name(&task.metadata().name(log.topic), log);
+                    let name = partition_name(&task_shard.metadata().name(log.topic), log);
                     let kind = M::KIND;
                     millrace_log::error!(partition = %name, refusal = %rejection, "{kind} cannot be loaded");
                     let since = millrace_runtime::now();
@@ -256,29 +260,29 @@ impl<M: Machine> Coordinators<M> {
                     })
                 }
             };
-            let coordinators = task.coordinators::<M>();
+            let coordinators = task_shard.coordinators::<M>();
             coordinators.slots.borrow_mut().insert(log, slot);
             coordinators.changed.notify();
             // Leadership may have changed during the load.
-            coordinators.leadership_changed(&task, log);
+            coordinators.leadership_changed(&task_shard, log);
         });
     }
 
-    /// Loads or retires a coordinator after this broker gained or lost leadership of its log, or
+    /// Loads or discards a coordinator after this broker gained or lost leadership of its log, or
     /// the epoch changed.
     fn leadership_changed(&self, shard: &Rc<Shard>, log: LogId) {
-        let leadership = shard.metadata().leading_epoch(log).ok();
+        let leading_epoch = shard.metadata().leading_epoch(log).ok();
         let mut slots = self.slots.borrow_mut();
         match slots.get(&log) {
             // The load checks leadership when it finishes.
             Some(Slot::Loading) => return,
-            Some(Slot::Loaded(coordinator)) if Some(coordinator.epoch()) == leadership => return,
-            Some(Slot::Loaded(coordinator)) => coordinator.retire(),
+            Some(Slot::Loaded(coordinator)) if Some(coordinator.epoch()) == leading_epoch => return,
+            Some(Slot::Loaded(coordinator)) => coordinator.discard(),
             // A later request retries the load.
-            Some(Slot::Failed(failure)) if failure.epoch == leadership => return,
+            Some(Slot::Failed(failure)) if failure.epoch == leading_epoch => return,
             Some(Slot::Unloaded | Slot::Failed(..)) | None => {}
         }
-        match leadership {
+        match leading_epoch {
             Some(_) => {
                 slots.insert(log, Slot::Loading);
                 drop(slots);
@@ -293,8 +297,8 @@ impl<M: Machine> Coordinators<M> {
     }
 
     /// Reloads a coordinator that has discarded its machine because of `reason`.
-    fn reload(&self, shard: &Rc<Shard>, ended: &Rc<Coordinator<M>>, reason: ErrorCode) {
-        let log = ended.log();
+    fn reload(&self, shard: &Rc<Shard>, discarded: &Rc<Coordinator<M>>, reason: ErrorCode) {
+        let log = discarded.log();
         self.slots.borrow_mut().insert(log, Slot::Loading);
         let pause = match reason {
             // The log is healthy: only the leader or the epoch has changed.
@@ -328,11 +332,13 @@ pub fn services() -> [Box<dyn Service>; 2] {
 
 /// Starts loading this shard's coordinators whose log has a directory.
 pub fn start(shard: &Rc<Shard>) {
-    shard.spawn_background(wake::<groups::GroupMachine>(Rc::clone(shard)));
-    shard.spawn_background(wake::<transactions::TransactionMachine>(Rc::clone(shard)));
+    shard.spawn_background(preload::<groups::GroupMachine>(Rc::clone(shard)));
+    shard.spawn_background(preload::<transactions::TransactionMachine>(Rc::clone(
+        shard,
+    )));
 }
 
-async fn wake<M: Machine>(shard: Rc<Shard>) {
+async fn preload<M: Machine>(shard: Rc<Shard>) {
     let coordinators = shard.coordinators::<M>();
     let logs = match M::TOPIC.find(&shard) {
         None => Vec::new(),
@@ -345,7 +351,7 @@ async fn wake<M: Machine>(shard: Rc<Shard>) {
     coordinators.all_discovered.raise(());
     for log in logs {
         // A failed load is logged, and the next request retries it.
-        let _ = coordinators.loaded(&shard, log).await;
+        let _ = coordinators.get_or_load(&shard, log).await;
         sleep(STARTUP_LOAD_INTERVAL).await;
     }
 }
@@ -370,7 +376,7 @@ async fn all_local<M: Machine>(shard: &Rc<Shard>) -> Result<Vec<Rc<Coordinator<M
     let logs: Vec<LogId> = coordinators.slots.borrow().keys().copied().collect();
     let mut loaded = Vec::with_capacity(logs.len());
     for log in logs {
-        loaded.push(coordinators.loaded(shard, log).await?);
+        loaded.push(coordinators.get_or_load(shard, log).await?);
     }
     Ok(loaded)
 }

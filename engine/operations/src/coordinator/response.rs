@@ -44,12 +44,12 @@ pub(super) fn channel<M: Machine>(
         response: Cell::new(None),
         waker: Cell::new(None),
     });
-    let awaited = ResponseFuture {
+    let future = ResponseFuture {
         slot: Rc::clone(&slot),
         ticket,
         coordinator: Rc::downgrade(coordinator),
     };
-    (ResponseSender(slot), awaited)
+    (ResponseSender(slot), future)
 }
 
 impl<M: Machine> ResponseFuture<M> {

@@ -42,19 +42,19 @@ pub(super) struct Checkpoints {
     log_bytes: u64,
     /// Alternates, so that spilling memory and moving old runs cannot starve each other.
     prefers_memory: bool,
-    trimmed: Instant,
+    trimmed_at: Instant,
 }
 
 impl Checkpoints {
-    pub(super) fn new(checkpoint: &Checkpoint, stored: &OutputLog) -> Self {
+    pub(super) fn new(checkpoint: &Checkpoint, schedule_log: &OutputLog) -> Self {
         let mut checkpoints = Self {
             visible_end: Offset::ZERO,
             replay_from: Offset::ZERO,
             log_bytes: 0,
             prefers_memory: false,
-            trimmed: millrace_runtime::now(),
+            trimmed_at: millrace_runtime::now(),
         };
-        checkpoints.committed(checkpoint, stored);
+        checkpoints.record_commit(checkpoint, schedule_log);
         checkpoints
     }
 
@@ -63,8 +63,8 @@ impl Checkpoints {
         loop {
             // The limits may have risen since reading was paused, so that no spill follows.
             mover.wake.notify();
-            self.due(mover).await;
-            mover.stored.wait_for_min_isr().await;
+            self.wait_until_due(mover).await;
+            mover.schedule_log.wait_for_min_isr().await;
             if self.needs_spill(mover) {
                 self.spill(mover).await?;
             }
@@ -72,21 +72,30 @@ impl Checkpoints {
                 .schedule
                 .borrow()
                 .checkpoint(mover.delivered_end.get());
-            mover.visible.committed(checkpoint.visible_end).await?;
-            let offset = mover.stored.end();
+            mover
+                .visible
+                .wait_until_committed(checkpoint.visible_end)
+                .await?;
+            let offset = mover.schedule_log.end();
             let batch = batch(Checkpoint::KEY, &checkpoint.encode(), Compression::None)?;
-            mover.stored.append(batch).await?;
-            mover.stored.committed(mover.stored.end()).await?;
+            mover.schedule_log.append(batch).await?;
+            mover
+                .schedule_log
+                .wait_until_committed(mover.schedule_log.end())
+                .await?;
             self.release(mover, &checkpoint, offset);
-            self.committed(&checkpoint, &mover.stored);
+            self.record_commit(&checkpoint, &mover.schedule_log);
         }
     }
 
-    fn committed(&mut self, checkpoint: &Checkpoint, stored: &OutputLog) {
-        let first = checkpoint.first_page().unwrap_or(stored.end());
+    fn record_commit(&mut self, checkpoint: &Checkpoint, schedule_log: &OutputLog) {
+        let first = checkpoint.first_page().unwrap_or(schedule_log.end());
         self.visible_end = checkpoint.visible_end;
         self.replay_from = checkpoint.replay_from;
-        self.log_bytes = stored.partition.log().estimate_len(first..stored.end());
+        self.log_bytes = schedule_log
+            .partition
+            .log()
+            .estimate_len(first..schedule_log.end());
         self.prefers_memory = !self.prefers_memory;
     }
 
@@ -94,20 +103,21 @@ impl Checkpoints {
         let _permit = mover.memory.spill_permit().await;
         let limits = mover.limits();
         let begin = |log_bytes| mover.schedule.borrow().begin_spill(&limits, log_bytes);
-        let of_memory = self.prefers_memory.then(|| begin(0)).flatten();
-        let Some(mut spill) = of_memory.or_else(|| begin(self.log_bytes)) else {
+        let memory_spill = self.prefers_memory.then(|| begin(0)).flatten();
+        let Some(mut spill) = memory_spill.or_else(|| begin(self.log_bytes)) else {
             return Ok(());
         };
         let (sources, mut time_slice) = (spill.sources().to_vec(), TimeSlice::default());
         for offset in sources.iter().flat_map(|run| run.page.0..run.end.0) {
-            if let Some(page) = reading::page(&mover.stored.partition, Offset(offset)).await? {
+            if let Some(page) = reading::page(&mover.schedule_log.partition, Offset(offset)).await?
+            {
                 spill.add(page);
             }
             time_slice.proceed().await;
         }
         let spill = blocking(move || spill.sort(PAGE_BYTES)).await;
-        let first_page = mover.stored.end();
-        write_pages(&mover.stored, &spill).await?;
+        let first_page = mover.schedule_log.end();
+        write_pages(&mover.schedule_log, &spill).await?;
         mover.schedule.borrow_mut().finish_spill(&spill, first_page);
         mover.memory.set_used(mover.schedule.borrow().memory());
         mover.wake.notify();
@@ -122,9 +132,9 @@ impl Checkpoints {
             .partition
             .set_checkpointed_end(checkpoint.visible_end);
         let has_emptied = self.log_bytes > 0 && checkpoint.runs.is_empty();
-        let is_due = has_emptied || millrace_runtime::elapsed(self.trimmed) >= TRIM_INTERVAL;
+        let is_due = has_emptied || millrace_runtime::elapsed(self.trimmed_at) >= TRIM_INTERVAL;
         if is_due {
-            self.trimmed = millrace_runtime::now();
+            self.trimmed_at = millrace_runtime::now();
         }
         let trim = |partition: &Partition, to| {
             let log = partition.log();
@@ -140,13 +150,13 @@ impl Checkpoints {
             Offset(checkpoint.replay_from.0.saturating_sub(1)),
         );
         trim(
-            &mover.stored.partition,
+            &mover.schedule_log.partition,
             checkpoint.first_page().unwrap_or(offset),
         );
     }
 
     /// Waits until a checkpoint is due. Has no timer while nothing changes.
-    async fn due(&self, mover: &Mover) {
+    async fn wait_until_due(&self, mover: &Mover) {
         let due_at = mover.delivered_bytes.get() + INTERVAL_BYTES;
         let is_urgent = || self.needs_spill(mover) || mover.delivered_bytes.get() >= due_at;
         let has_changed = || {
@@ -176,18 +186,20 @@ async fn wait_until(mover: &Mover, is_done: impl Fn() -> bool) {
 
 /// Appends a spill's pages. It does not wait for followers, because a slow one would then block the
 /// spills of other partitions.
-async fn write_pages(stored: &OutputLog, spill: &SortedSpill) -> Result<(), Rejection> {
+async fn write_pages(schedule_log: &OutputLog, spill: &SortedSpill) -> Result<(), Rejection> {
     let mut time_slice = TimeSlice::default();
     for page in spill.pages() {
-        stored
+        schedule_log
             .append(batch(Page::KEY, &page, spill.codec())?)
             .await?;
-        if stored.partition.log().pending_bytes() >= WRITE_BYTES {
-            time_slice.awaiting(stored.wait_until_durable()).await?;
+        if schedule_log.partition.log().pending_bytes() >= WRITE_BYTES {
+            time_slice
+                .wait_for(schedule_log.wait_until_durable())
+                .await?;
         }
         time_slice.proceed().await;
     }
-    stored.wait_until_durable().await
+    schedule_log.wait_until_durable().await
 }
 
 fn batch(key: &[u8], value: &[u8], compression: Compression) -> Result<Vec<u8>, Rejection> {

@@ -140,10 +140,10 @@ impl Movers {
             blocked_since: Cell::default(),
         });
         self.terms.borrow_mut().insert(log, Rc::clone(&term));
-        let task = Rc::clone(shard);
+        let task_shard = Rc::clone(shard);
         shard.spawn(async move {
-            let ended = or(term.ended.wait(), task.draining().wait());
-            or(ended, term.serve(&task, log)).await;
+            let ended = or(term.ended.wait(), task_shard.draining().wait());
+            or(ended, term.serve(&task_shard, log)).await;
         });
     }
 }

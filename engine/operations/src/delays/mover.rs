@@ -33,7 +33,7 @@ const STEP_BYTES: usize = 256 << 10;
 const FEW_RECORDS: u64 = 256;
 
 /// Maximum size of a batch that is compressed on the shard instead of another thread.
-const COMPRESSED_ON_SHARD: usize = 16 << 10;
+const MAX_COMPRESSED_ON_SHARD: usize = 16 << 10;
 
 /// Timers do not follow the wall clock, so a forward jump is noticed after at most this long.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ pub(super) struct Mover {
     pub(super) waiting: Rc<Partition>,
     pub(super) visible: OutputLog,
     /// The schedule log.
-    pub(super) stored: OutputLog,
+    pub(super) schedule_log: OutputLog,
     pub(super) memory: MemoryShare,
     /// The end of the visible log, including a batch that is still being built.
     pub(super) delivered_end: Cell<Offset>,
@@ -81,15 +81,17 @@ impl Mover {
         memory: MemoryShare,
     ) -> Result<(Self, Checkpoints), Rejection> {
         let waiting = open(shard, log.companion(Companion::Waiting), epoch).await?;
-        let stored = open(shard, log.companion(Companion::Schedule), epoch).await?;
-        let stored = OutputLog::new(stored, epoch);
+        let schedule_log = open(shard, log.companion(Companion::Schedule), epoch).await?;
+        let schedule_log = OutputLog::new(schedule_log, epoch);
         let visible = OutputLog::new(open(shard, log, epoch).await?, epoch);
-        stored.committed(stored.end()).await?;
-        visible.committed(visible.end()).await?;
+        schedule_log
+            .wait_until_committed(schedule_log.end())
+            .await?;
+        visible.wait_until_committed(visible.end()).await?;
         // After an unclean election, later epochs may have given the same tickets to other records.
         let end_of = |epoch| waiting.log().end_offset_for_epoch(epoch).1;
         let mut checkpoint = Checkpoint::default();
-        if let Some((last, epoch)) = reading::last_checkpoint(&stored.partition).await? {
+        if let Some((last, epoch)) = reading::last_checkpoint(&schedule_log.partition).await? {
             checkpoint = last;
             checkpoint.truncate(end_of(epoch));
             let (_, visible_end) = visible.partition.log().end_offset_for_epoch(epoch);
@@ -102,7 +104,7 @@ impl Mover {
         visible
             .partition
             .set_checkpointed_end(checkpoint.visible_end);
-        let checkpoints = Checkpoints::new(&checkpoint, &stored);
+        let checkpoints = Checkpoints::new(&checkpoint, &schedule_log);
         let mover = Self {
             schedule: RefCell::new(Schedule::new(checkpoint)),
             delivered_end: Cell::new(visible.end()),
@@ -112,7 +114,7 @@ impl Mover {
             blocked_due: Cell::default(),
             waiting,
             visible,
-            stored,
+            schedule_log,
             memory,
         };
         mover.report();
@@ -132,7 +134,11 @@ impl Mover {
             movers.reclaim_memory();
             match has_pages || has_delivered || has_input {
                 true => time_slice.proceed().await,
-                false => time_slice.awaiting(or(changed, self.deadline())).await,
+                false => {
+                    time_slice
+                        .wait_for(or(changed, self.wait_for_deadline()))
+                        .await
+                }
             }
         }
     }
@@ -161,7 +167,7 @@ impl Mover {
                 let due = input
                     .records
                     .iter()
-                    .map(|it| it.key().due.max(input.appended));
+                    .map(|it| it.key().due.max(input.append_time));
                 self.blocked_due.set(due.chain(known_due).min());
                 next = input.end;
                 time_slice.proceed().await;
@@ -184,7 +190,8 @@ impl Mover {
         Limits {
             memory: self.memory.limit(),
             run_bytes: self.memory.run_bytes(),
-            slack_bytes: self.stored.partition.log().settings().segment_bytes + ESTIMATE_ERROR,
+            slack_bytes: self.schedule_log.partition.log().settings().segment_bytes
+                + ESTIMATE_ERROR,
         }
     }
 
@@ -220,7 +227,7 @@ impl Mover {
         self.stepped.notify();
     }
 
-    async fn deadline(&self) {
+    async fn wait_for_deadline(&self) {
         let deadline = self.schedule.borrow().deadline();
         match deadline.and_then(clock::until) {
             Some(wait) => sleep(wait.min(MAX_SLEEP)).await,
@@ -260,7 +267,7 @@ impl Mover {
             .pages_to_load(clock::timestamp(), &self.limits());
         let reads = runs
             .iter()
-            .map(|run| reading::page(&self.stored.partition, run.page));
+            .map(|run| reading::page(&self.schedule_log.partition, run.page));
         for (run, page) in runs.iter().zip(join::all(reads, runs.len()).await) {
             self.schedule
                 .borrow_mut()
@@ -280,7 +287,7 @@ impl Mover {
                 || position - batch.position >= self.memory.in_flight_limit() as u64
         };
         while let Some(oldest) = in_flight.pop_front_if(must_commit) {
-            self.visible.committed(oldest.end).await?;
+            self.visible.wait_until_committed(oldest.end).await?;
         }
         let deadline = self.schedule.borrow().deadline();
         if deadline.is_some_and(|deadline| deadline <= clock::timestamp()) {
@@ -319,12 +326,12 @@ impl Mover {
             level,
             producer: None,
         };
-        let on_shard = match compression {
+        let max_on_shard = match compression {
             Compression::None => STEP_BYTES,
-            _ => COMPRESSED_ON_SHARD,
+            _ => MAX_COMPRESSED_ON_SHARD,
         };
         let build = move || delivery.build(&spec).map_err(storage_error);
-        match weight <= on_shard {
+        match weight <= max_on_shard {
             true => build(),
             false => blocking(build).await,
         }

@@ -54,7 +54,7 @@ impl OutputLog {
     }
 
     /// Waits until everything before `end` is committed.
-    pub(super) async fn committed(&self, end: Offset) -> Result<(), Rejection> {
+    pub(super) async fn wait_until_committed(&self, end: Offset) -> Result<(), Rejection> {
         self.wait_until(|| self.partition.readable_end() >= end)
             .await
     }

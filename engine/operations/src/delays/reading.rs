@@ -61,7 +61,7 @@ pub(super) async fn input(
             input.records.extend(records);
         }
         input.cost += frame.len().max(weight);
-        (input.end, input.appended) = (frame.next_offset(), appended);
+        (input.end, input.append_time) = (frame.next_offset(), appended);
         if input.cost >= max_bytes || input.end >= range.end {
             break;
         }
@@ -71,12 +71,15 @@ pub(super) async fn input(
 
 /// Reads a page of the schedule log. Returns `None` if it was deleted, or lost to corruption, which
 /// the log reports.
-pub(super) async fn page(stored: &Partition, offset: Offset) -> Result<Option<Page>, Rejection> {
-    let runs = match stored.log().read(offset, 1, Offset(u64::MAX)).await {
+pub(super) async fn page(
+    schedule_log: &Partition,
+    offset: Offset,
+) -> Result<Option<Page>, Rejection> {
+    let runs = match schedule_log.log().read(offset, 1, Offset(u64::MAX)).await {
         Err(ReadError::OutOfRange { start, .. }) if offset < start => return Ok(None),
-        runs => runs.map_err(read_error(stored))?,
+        runs => runs.map_err(read_error(schedule_log))?,
     };
-    let frames = frames(stored, &runs)?;
+    let frames = frames(schedule_log, &runs)?;
     let frame = frames
         .first()
         .ok_or_else(|| storage_error("the schedule log ends early"))?;
@@ -86,14 +89,14 @@ pub(super) async fn page(stored: &Partition, offset: Offset) -> Result<Option<Pa
 
 /// Returns the last checkpoint of the schedule log, and the epoch in which it was written.
 pub(super) async fn last_checkpoint(
-    stored: &Partition,
+    schedule_log: &Partition,
 ) -> Result<Option<(Checkpoint, LeaderEpoch)>, Rejection> {
     let checkpoint = |record: &Record<'_>| {
         value_of(record, Checkpoint::KEY)
             .map(Checkpoint::decode)
             .transpose()
     };
-    find_last(stored, Offset::ZERO, checkpoint).await
+    find_last(schedule_log, Offset::ZERO, checkpoint).await
 }
 
 /// Returns the last cursor of the visible log at or after `from`, and its epoch.

@@ -19,7 +19,7 @@ use millrace_replication::cluster::{
 };
 use millrace_security::Principal;
 use millrace_security::quota::{altered_quotas, entity_to_wire};
-use millrace_security::rules::{Policy, Resource, Rules, Subject, created_acl};
+use millrace_security::rules::{Policy, Resource, Rules, Subject, parse_acl_creation};
 use millrace_shard::shard::Shard;
 
 use super::client::SourceClient;
@@ -303,7 +303,7 @@ impl AccessPlan {
                     permission_type: acl.permission_type,
                 };
                 // Leaving out a denial could expose records, so no ACL is copied then.
-                desired.insert(created_acl(&creation).map_err(|error| {
+                desired.insert(parse_acl_creation(&creation).map_err(|error| {
                     let name = visible(&creation.resource_name, 300);
                     failure(format!(
                         "an ACL for `{name}` is not supported: {}",

@@ -251,9 +251,9 @@ pub(super) fn offsets_request(
         ..ListOffsetsPartition::default()
     };
     let topics = partitions.chunk_by(|a, b| a.0 == b.0);
-    let topics = topics.map(|of_topic| ListOffsetsTopic {
-        name: of_topic[0].0.to_string(),
-        partitions: of_topic.iter().map(partition).collect(),
+    let topics = topics.map(|topic_partitions| ListOffsetsTopic {
+        name: topic_partitions[0].0.to_string(),
+        partitions: topic_partitions.iter().map(partition).collect(),
     });
     ListOffsetsRequest {
         replica_id: -1,

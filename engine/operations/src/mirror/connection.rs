@@ -69,10 +69,10 @@ impl Connection {
             login_due: None,
             cluster_id: String::new(),
         };
-        let served = this.exchange(ApiVersionsRequest::default()).await;
-        let served = served.map_err(with_protocol_hint)?;
-        check(served.error_code, "ApiVersions", None)?;
-        this.versions = Versions::negotiate(&served, &HIGHEST_VERSIONS);
+        let api_versions = this.exchange(ApiVersionsRequest::default()).await;
+        let api_versions = api_versions.map_err(with_protocol_hint)?;
+        check(api_versions.error_code, "ApiVersions", None)?;
+        this.versions = Versions::negotiate(&api_versions, &HIGHEST_VERSIONS);
         if this.versions.of(ApiKey::Fetch) < Some(LOWEST_FETCH_VERSION) {
             return Err(this.error("a source must support Fetch version 10, as Kafka 2.1 does"));
         }

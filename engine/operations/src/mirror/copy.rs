@@ -34,7 +34,7 @@ use super::connection::check;
 use super::link::{APPEND_TIMEOUT, Link, Subscription};
 use super::source::Source;
 use super::{Lag, Mirrors, failure};
-use crate::log_io::{all_committed, headers, read_frame};
+use crate::log_io::{headers, read_frame, wait_until_committed};
 
 /// The bounds of the pause after an error, which doubles each time.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
@@ -110,10 +110,10 @@ impl PartitionCopy {
             is_sealed: Cell::default(),
         });
         if state.stage.copies() || state.stage == MirrorStage::Sealing {
-            let (this, task) = (Rc::clone(&copy), Rc::clone(shard));
+            let (this, task_shard) = (Rc::clone(&copy), Rc::clone(shard));
             shard.spawn_catch_up_detached(async move {
-                let ended = or(this.ended.wait(), task.draining().wait());
-                or(ended, this.run(&task)).await;
+                let ended = or(this.ended.wait(), task_shard.draining().wait());
+                or(ended, this.run(&task_shard)).await;
             });
         }
         copy
@@ -290,7 +290,7 @@ impl PartitionCopy {
             .spawn_catch_up(async move { flushing.flush().await })
             .await;
         flushed.map_err(|error| failure(error.to_string()))?;
-        all_committed(&partition).await?;
+        wait_until_committed(&partition).await?;
         if !abort_markers(&partition).is_empty() {
             return Err(failure("a transaction marker was not stored"));
         }
@@ -313,7 +313,7 @@ impl PartitionCopy {
             .await?;
         let failed = Rc::clone(&attempt.failed);
         let failed = async {
-            let code = or(failed.wait(), partition.ended()).await;
+            let code = or(failed.wait(), partition.closed()).await;
             Err(failure(format!("a batch was not committed: {}", code.name())).into())
         };
         let follow = async {
@@ -454,7 +454,7 @@ impl<'a> Attempt<'a> {
             return Ok(true);
         }
         let (deadline, shard) = (now() + APPEND_TIMEOUT, self.shard);
-        let late = async {
+        let timed_out = async {
             Sleep::until(deadline).await;
             Ok(false)
         };
@@ -473,7 +473,7 @@ impl<'a> Attempt<'a> {
             }
             Ok(true)
         };
-        or(append, late).await
+        or(append, timed_out).await
     }
 
     async fn append_step(&mut self, step: &Step<'_>, writes: &Rc<Writes>) -> Result<(), Rejection> {
@@ -574,15 +574,15 @@ impl Writes {
     fn append(
         self: &Rc<Self>,
         partition: &Rc<Partition>,
-        sent: BatchInput<'_>,
+        input: BatchInput<'_>,
     ) -> Result<(), Rejection> {
         let now = now();
         partition.append(ProducedBatch {
-            sent,
+            sent: input,
             memory: None,
             reception: Reception::default(),
             received_at: now,
-            turn: now,
+            dequeued_at: now,
             growth: None,
             completion: Rc::clone(self) as Rc<dyn Settle>,
             slot: LaneSlot(0),

@@ -73,7 +73,7 @@ impl GroupOffsets {
 
 /// The offsets that a copy has not replaced.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Kept {
+pub(super) struct RetainedOffsets {
     pub(super) count: usize,
     /// How many of them are missing or below the source's.
     pub(super) outdated: usize,
@@ -286,17 +286,20 @@ fn log_of(topic: &MirrorTopic, index: u32) -> Option<LogId> {
     })
 }
 
-async fn send(shard: &Rc<Shard>, offsets: GroupOffsets) -> Result<Kept, Rejection> {
+async fn send(shard: &Rc<Shard>, offsets: GroupOffsets) -> Result<RetainedOffsets, Rejection> {
     let coordinator = Groups::of(shard).coordinator_of(&offsets.group).await?;
     match peers::call(shard, Some(coordinator), PeerQuery::CopyOffsets(offsets)).await? {
-        PeerResponse::Kept(count) => Ok(Kept { count, outdated: 0 }),
+        PeerResponse::Kept(count) => Ok(RetainedOffsets { count, outdated: 0 }),
         PeerResponse::Outdated(retained) => Ok(retained),
         _ => Err(peers::unexpected()),
     }
 }
 
 /// Stores offsets at their coordinator, which is this broker.
-pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept, Rejection> {
+pub(super) async fn store(
+    shard: &Rc<Shard>,
+    copy: GroupOffsets,
+) -> Result<RetainedOffsets, Rejection> {
     copy.check_topic(shard)?;
     let send = |request| Box::pin(Groups::of(shard).call(Client::default(), request));
     let rejection = |code: ErrorCode| {
@@ -350,7 +353,7 @@ pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept,
     let Response::Offsets(stored) = send(Request::FetchOffsets(fetch)).await else {
         return Err(rejection(ErrorCode::CoordinatorNotAvailable));
     };
-    let mut retained = Kept::default();
+    let mut retained = RetainedOffsets::default();
     for it in &stored {
         let offset = it.committed.as_ref().map(|it| it.offset.0.cast_unsigned());
         let requested = requested.get(&it.partition).copied();
@@ -361,7 +364,10 @@ pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept,
 }
 
 /// Raises the start offsets of a share group.
-async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept, Rejection> {
+async fn advance_share_group(
+    shard: &Rc<Shard>,
+    copy: GroupOffsets,
+) -> Result<RetainedOffsets, Rejection> {
     let (caller, topic) = (as_broker(shard), &copy.topic);
     let partitions = Vec::from_iter(copy.offsets.iter().map(|(index, ..)| *index));
     let current = share_groups::offsets(
@@ -374,7 +380,7 @@ async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Ke
     for it in current.await? {
         starts.extend(it.statistics?.map(|current| (it.partition, current.start)));
     }
-    let (mut raised, mut retained) = (Vec::new(), Kept::default());
+    let (mut raised, mut retained) = (Vec::new(), RetainedOffsets::default());
     for (index, offset, _) in &copy.offsets {
         match starts.get(index) {
             Some(start) if start >= offset => retained.count += usize::from(start > offset),
@@ -387,7 +393,7 @@ async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Ke
     }
     copy.check_topic(shard)?;
     match share_groups::alter_offsets(shard, &caller, &copy.group, raised).await {
-        Err(error) if error.code == ErrorCode::NonEmptyGroup => Ok(Kept {
+        Err(error) if error.code == ErrorCode::NonEmptyGroup => Ok(RetainedOffsets {
             count: retained.count + count,
             outdated: count,
         }),

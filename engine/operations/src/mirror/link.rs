@@ -143,11 +143,11 @@ impl Drop for Subscription {
 impl Link {
     pub(super) fn start(shard: &Rc<Shard>, source: &str, address: &Address) -> Rc<Self> {
         let link = Rc::new(Self::default());
-        let (this, task) = (Rc::clone(&link), Rc::clone(shard));
+        let (this, task_shard) = (Rc::clone(&link), Rc::clone(shard));
         let (source, address) = (source.to_owned(), address.clone());
         shard.spawn_catch_up_detached(async move {
             this.failure
-                .replace(this.run(&task, &source, &address).await.err());
+                .replace(this.run(&task_shard, &source, &address).await.err());
             this.waiting
                 .take()
                 .values()
@@ -223,7 +223,7 @@ impl Link {
         Ok(())
     }
 
-    fn deliver(&self, results: Vec<Fetched>, sent_at: Timestamp) -> Rc<Signal<()>> {
+    fn deliver(&self, results: Vec<FetchedPartition>, sent_at: Timestamp) -> Rc<Signal<()>> {
         let handled = Rc::new(Signal::default());
         let round = Rc::new(Round(Rc::clone(&handled)));
         let previous_at = self.confirmed_at.replace(sent_at);
@@ -240,10 +240,13 @@ impl Link {
     }
 }
 
-type Fetched = (SourcePartition, PartitionData, Rc<Mailbox>);
+type FetchedPartition = (SourcePartition, PartitionData, Rc<Mailbox>);
 
 /// Looks up the offsets that a response with `OFFSET_OUT_OF_RANGE` lacks.
-async fn add_bounds(connection: &mut Connection, results: &mut [Fetched]) -> Result<(), Rejection> {
+async fn add_bounds(
+    connection: &mut Connection,
+    results: &mut [FetchedPartition],
+) -> Result<(), Rejection> {
     let is_outside = |it: &PartitionData| it.error_code == ErrorCode::OffsetOutOfRange as i16;
     let outside = results.iter().filter(|(_, data, _)| is_outside(data));
     let mut outside = Vec::from_iter(outside.map(|(partition, ..)| partition.clone()));

@@ -221,9 +221,9 @@ pub(crate) async fn health(shard: &Rc<Shard>) -> Result<Vec<String>, Rejection> 
             .fold(0, u64::saturating_add);
         (mirrors.lag(), lost, mirrors.supervisor.warnings())
     };
-    for of_shard in shard.on_all(collect).await {
-        let (own_lag, own_lost, warnings) = of_shard?;
-        (lag, lost) = (lag.plus(own_lag), lost.saturating_add(own_lost));
+    for result in shard.on_all(collect).await {
+        let (shard_lag, shard_lost, warnings) = result?;
+        (lag, lost) = (lag.plus(shard_lag), lost.saturating_add(shard_lost));
         messages.extend(warnings);
     }
     if lag.ms >= REPORTED_LAG_MS {

@@ -17,7 +17,7 @@ use millrace_wire::InterBrokerApi;
 use serde::{Deserialize, Serialize};
 
 use super::definition::MirrorTopic;
-use super::groups::{self, GroupOffsets, Kept};
+use super::groups::{self, GroupOffsets, RetainedOffsets};
 use super::supervisor::{GroupsRequest, GroupsResult, Supervision, Supervisor};
 use super::{Mirrors, failure, verify};
 use crate::coordinator::groups::share::peer::{PeerLog, by_leader};
@@ -71,7 +71,7 @@ pub(super) enum PeerResponse {
     /// The number of offsets that were not replaced.
     Kept(usize),
     /// Replaces `Kept` if the sender understands it.
-    Outdated(Kept),
+    Outdated(RetainedOffsets),
     Supervision(Supervision),
     Groups(GroupsResult),
 }

@@ -1,5 +1,5 @@
 //! A planned promotion. The client repeats its request until the topics are complete and the source
-//! has been still for long enough, so a promotion has no state besides the topics' stages.
+//! has been idle for long enough, so a promotion has no state besides the topics' stages.
 
 use std::rc::Rc;
 
@@ -54,11 +54,13 @@ pub(super) async fn step(
         let drained = async {
             if seal_at.is_some() {
                 // The last topics, partitions and settings arrive now.
-                let mut survey =
+                let mut source_topics =
                     SourceTopics::discover(shard, &mut client, &definition, filter.as_ref(), false)
                         .await?;
-                survey.apply(shard, &mut client, &definition, None).await;
-                survey.first_problem()?;
+                source_topics
+                    .apply(shard, &mut client, &definition, None)
+                    .await;
+                source_topics.first_problem()?;
             }
             set_stage(shard, &unsealed(), None, MirrorStage::Draining).await?;
             let topics = unsealed();
@@ -107,11 +109,11 @@ async fn check_complete(
     promotion.source_ends = 0;
     for it in topics {
         let name = &it.topic.name;
-        let of_topic = |error: Rejection| failure(format!("topic `{name}`: {}", error.message));
+        let topic_error = |error: Rejection| failure(format!("topic `{name}`: {}", error.message));
         let at_source = source
             .metadata
             .topic(name, it.state.source_id)
-            .map_err(of_topic)?;
+            .map_err(topic_error)?;
         if at_source.partitions.len() != it.topic.partitions.len() {
             return Err(failure(format!(
                 "topic `{name}` lacks partitions of the source"

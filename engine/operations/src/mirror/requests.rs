@@ -207,23 +207,29 @@ impl Call<'_> {
         let mut definition = self.merge(selection, is_addition)?;
         check_selection(shard, &definition.selection)?;
         let mut client = SourceClient::new(name);
-        let mut survey =
+        let mut source_topics =
             SourceTopics::discover(shard, &mut client, &definition, None, adopts).await?;
         definition
             .cluster_id
-            .clone_from(&survey.metadata.cluster_id);
+            .clone_from(&source_topics.metadata.cluster_id);
         if definition.cluster_id == shard.cluster_id() {
             return Err(failure(format!("the source `{name}` is this cluster")));
         }
-        let mut plan = measure(shard, &mut client, &survey.metadata).await;
+        let mut plan = measure(shard, &mut client, &source_topics.metadata).await;
         let selected = pattern(&definition.selection.groups)?;
-        let listed = groups::list(shard, &mut client, &survey.metadata, &mut survey.problems).await;
+        let listed = groups::list(
+            shard,
+            &mut client,
+            &source_topics.metadata,
+            &mut source_topics.problems,
+        )
+        .await;
         plan.groups = listed
             .iter()
             .filter(|(_, it)| selected.matches(&it.group_id))
             .count();
         if !unused.is_empty() {
-            survey.notes.push(format!(
+            source_topics.notes.push(format!(
                 "these settings of the client file are not used: {}",
                 unused.join(", ")
             ));
@@ -234,19 +240,19 @@ impl Call<'_> {
                 .report();
             if access.count > 0 && !definition.selection.access {
                 let count = access.count;
-                survey.notes.push(format!(
+                source_topics.notes.push(format!(
                     "{count} ACLs and quotas differ; --access copies them"
                 ));
             }
-            survey.notes.extend(access.warnings);
+            source_topics.notes.extend(access.warnings);
         } else {
             shard.require_feature_level(MIRRORS).await?;
             definition.store(shard, name).await?;
             self.audit("mirror defined", Operation::Create);
             // The source's denials must be in force before its records arrive.
             let notes = Box::pin(access::follow(shard, &mut client, &definition)).await;
-            survey.notes.extend(notes);
-            survey
+            source_topics.notes.extend(notes);
+            source_topics
                 .apply(
                     shard,
                     &mut client,
@@ -256,15 +262,15 @@ impl Call<'_> {
                 .await;
         }
         if definition.selection.access && is_cutting_over(shard, name) && !(dry_run && adopts) {
-            survey.problems.push(format!(
+            source_topics.problems.push(format!(
                 "ACLs and quotas do not follow the source, because topics of `{name}` are draining or promoted; `millctl mirror sync --access` copies them once"
             ));
         }
-        plan.problems = survey.problems.len();
-        plan.warnings = survey
+        plan.problems = source_topics.problems.len();
+        plan.warnings = source_topics
             .problems
             .into_iter()
-            .chain(survey.notes)
+            .chain(source_topics.notes)
             .take(MAX_LISTED)
             .collect();
         Ok(plan)
@@ -368,9 +374,9 @@ impl Call<'_> {
             topics::delete(shard, self.caller, TopicRef::Id(it.topic.id)).await?;
         }
         self.audit("mirror topics copied again", Operation::Alter);
-        let mut survey =
+        let mut source_topics =
             SourceTopics::discover(shard, &mut client, &definition, self.filter, false).await?;
-        survey
+        source_topics
             .apply(
                 shard,
                 &mut client,
@@ -387,7 +393,7 @@ impl Call<'_> {
                 .is_none()
         };
         match local.iter().find(is_lost) {
-            Some(_) => survey.first_problem(),
+            Some(_) => source_topics.first_problem(),
             None => Ok(()),
         }
     }

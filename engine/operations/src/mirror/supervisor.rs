@@ -95,8 +95,8 @@ impl Supervisor {
         }
         let this = &shard.service::<Mirrors>().supervisor;
         if !this.has_layout.replace(true) {
-            let task = Rc::clone(shard);
-            shard.spawn(async move { drop(task.prepare_mirror_layout().await) });
+            let task_shard = Rc::clone(shard);
+            shard.spawn(async move { drop(task_shard.prepare_mirror_layout().await) });
         }
         let cluster = shard.metadata().cluster().clone();
         let is_responsible = supervising_broker(shard) == Some(shard.broker());
@@ -152,13 +152,13 @@ impl Supervisor {
             .borrow()
             .get(&name)
             .cloned();
-        let moved = || {
+        let not_supervisor = || {
             Rejection::new(
                 ErrorCode::NotCoordinator,
                 "the mirror's supervisor is changing",
             )
         };
-        let mirror = mirror.ok_or_else(moved)?;
+        let mirror = mirror.ok_or_else(not_supervisor)?;
         let _permit = mirror.group_copy_lock.acquire(1).await;
         let selected = pattern(&Definition::load(&shard, &name)?.selection.groups)?;
         let is_selected = |name: &str| match &groups {
@@ -264,11 +264,12 @@ async fn copy_topics(
     let is_needed = !definition.is_halted || topics.iter().any(|it| it.state.stage.copies());
     let mut problems = Vec::new();
     if is_needed {
-        let mut survey = SourceTopics::discover(shard, client, &definition, None, false).await?;
+        let mut source_topics =
+            SourceTopics::discover(shard, client, &definition, None, false).await?;
         // The source's denials must be in force before the records of a new topic arrive.
         problems = Box::pin(access::follow(shard, client, &definition)).await;
-        survey.apply(shard, client, &definition, None).await;
-        problems.splice(..0, survey.problems);
+        source_topics.apply(shard, client, &definition, None).await;
+        problems.splice(..0, source_topics.problems);
     }
     // A source that has been retired is no problem.
     topics.retain(|it| it.state.stage == MirrorStage::Promoted);
@@ -276,11 +277,11 @@ async fn copy_topics(
         && let Ok(source) = status::SourceEnds::fetch(shard, client, &topics).await
     {
         let positions = positions_of(shard, &topics).await;
-        let grown = topics.iter().filter_map(|it| {
+        let promotion_problems = topics.iter().filter_map(|it| {
             let problem = source.status(it, &positions).problem?;
             Some(format!("topic `{}`: {problem}", it.topic.name))
         });
-        problems.extend(grown);
+        problems.extend(promotion_problems);
     }
     Ok(problems)
 }

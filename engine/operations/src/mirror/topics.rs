@@ -10,7 +10,7 @@ use millrace_kafka::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use millrace_latency::display::visible;
-use millrace_mirror::{Pattern, SourceSettings, exclusion};
+use millrace_mirror::{Pattern, SourceSettings, exclusion_reason};
 use millrace_model::{LeaderEpoch, MIRROR_STATE, MirrorStage, MirrorState, TopicId, TopicSettings};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{
@@ -35,7 +35,7 @@ const EPOCH_GAP: u32 = 1 << 20;
 const TOPICS_PER_REQUEST: usize = 200;
 
 /// The resource type of a topic in DescribeConfigs.
-const TOPIC: i8 = 2;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 /// The topics of a source that a mirror copies or would add.
 pub(super) struct SourceTopics {
@@ -60,31 +60,34 @@ impl SourceTopics {
         filter: Option<&Pattern>,
         adopts: bool,
     ) -> Result<Self, Rejection> {
-        let mut survey = Self::new(client.metadata(shard, None).await?);
+        let mut discovered = Self::new(client.metadata(shard, None).await?);
         let is_selected = |name: &str| filter.is_none_or(|it| it.matches(name));
-        survey.metadata.topics.retain(|name, _| is_selected(name));
-        survey.select(shard, &client.name, definition, adopts)?;
-        survey.read_all_settings(shard, client).await?;
-        for (name, source) in &survey.metadata.topics {
+        discovered
+            .metadata
+            .topics
+            .retain(|name, _| is_selected(name));
+        discovered.select(shard, &client.name, definition, adopts)?;
+        discovered.read_all_settings(shard, client).await?;
+        for (name, source) in &discovered.metadata.topics {
             let local = shard.metadata().cluster().topic_by_name(name).cloned();
             if let Some(local) = local.filter(|it| it.mirror_stage().is_none()) {
-                match check_origin(shard, client, &survey.metadata, source, &local).await {
-                    Ok(()) if adopts => survey.adopted.push(local.id),
+                match check_origin(shard, client, &discovered.metadata, source, &local).await {
+                    Ok(()) if adopts => discovered.adopted.push(local.id),
                     result => {
                         let describe =
                             |it: Rejection| format!("topic `{name}` is not copied: {}", it.message);
-                        survey.problems.extend(result.err().map(describe));
-                        survey.settings.remove(name);
+                        discovered.problems.extend(result.err().map(describe));
+                        discovered.settings.remove(name);
                     }
                 }
             }
         }
-        let settings = &survey.settings;
-        survey
+        let settings = &discovered.settings;
+        discovered
             .metadata
             .topics
             .retain(|name, _| settings.contains_key(name));
-        Ok(survey)
+        Ok(discovered)
     }
 
     /// Checks that the topics in `metadata` could be created here, if their names were free.
@@ -94,17 +97,17 @@ impl SourceTopics {
         definition: &Definition,
         metadata: SourceMetadata,
     ) -> Result<(), Rejection> {
-        let mut survey = Self::new(metadata);
-        survey.read_all_settings(shard, client).await?;
-        survey.first_problem()?;
+        let mut source_topics = Self::new(metadata);
+        source_topics.read_all_settings(shard, client).await?;
+        source_topics.first_problem()?;
         let access = AccessPlan::of_acls(shard, client, definition).await;
-        for (name, source) in &survey.metadata.topics {
+        for (name, source) in &source_topics.metadata.topics {
             let omitted = || failure(format!("the source omits the settings of `{name}`"));
             let topic = TopicCopy {
                 shard,
                 name,
                 source,
-                settings: survey.settings.get(name).ok_or_else(omitted)?,
+                settings: source_topics.settings.get(name).ok_or_else(omitted)?,
             };
             let (cluster, partitions) = (shard.metadata().cluster(), topic.partitions());
             let placed = cluster.place(
@@ -161,7 +164,7 @@ impl SourceTopics {
                 }
                 None if deadline.is_some_and(|it| now() > it) => Ok(()),
                 None => topic.create(&client.name, definition).await,
-                // A topic of this name was created after the survey.
+                // A topic of this name was created after the discovery.
                 Some(local) if !is_followed(local) && !self.adopted.contains(&local.id) => Ok(()),
                 Some(local) if is_followed(local) => topic.update(local).await,
                 Some(local) => topic.adopt(&client.name, local).await,
@@ -216,7 +219,7 @@ impl SourceTopics {
                 return false;
             }
             let describe = |reason: &str| format!("topic `{}` is not copied: {reason}", visible(name, 300));
-            if let Some(reason) = exclusion(name, source.is_internal) {
+            if let Some(reason) = exclusion_reason(name, source.is_internal) {
                 self.notes.push(describe(reason));
                 return false;
             }
@@ -253,7 +256,7 @@ impl SourceTopics {
         names: &[String],
     ) -> Result<(), Rejection> {
         let resource = |name: &String| DescribeConfigsResource {
-            resource_type: TOPIC,
+            resource_type: TOPIC_RESOURCE_TYPE,
             resource_name: name.clone(),
             configuration_keys: None,
         };
@@ -411,7 +414,7 @@ async fn check_origin(
 ) -> Result<(), Rejection> {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
-            resource_type: TOPIC,
+            resource_type: TOPIC_RESOURCE_TYPE,
             resource_name: local.name.to_string(),
             configuration_keys: Some(vec![MIRROR_ORIGIN.to_owned()]),
         }],

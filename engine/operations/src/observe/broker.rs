@@ -9,7 +9,7 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, Cluster};
 use millrace_shard::clock;
 use millrace_shard::metrics::{
-    BrokerReport, BrokersInState, CertificateEnd, ClusterReport, Exposition, FileSystemReport,
+    BrokerReport, BrokersInState, CertificateValidity, ClusterReport, Exposition, FileSystemReport,
     MemberLag, MetadataReport, ProcessReport, Report,
 };
 use millrace_shard::shard::Shard;
@@ -29,8 +29,8 @@ const LINES_PER_SHARD: usize = 500;
 /// A shard has stopped.
 #[boxed]
 pub async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Rejection> {
-    let of_one = async |shard: Rc<Shard>| shard.snapshot().await;
-    let shards = shard.on_all(of_one).await.into_iter();
+    let collect_local = async |shard: Rc<Shard>| shard.snapshot().await;
+    let shards = shard.on_all(collect_local).await.into_iter();
     let shards = shards.collect::<Result<Vec<_>, _>>()?;
     let groups = groups::report(shard).await?;
     let transactions = held_back::report(shard).await?;
@@ -59,7 +59,7 @@ async fn broker(shard: &Rc<Shard>) -> BrokerReport {
     let status = shard.controller().status().await.ok();
     let now = clock::timestamp().0 / 1000;
     let config = shard.config();
-    let expiries = shard.certificates().ends();
+    let expiries = shard.certificates().expiries();
     let space = file_system::space(&config.data_dir).ok();
     BrokerReport {
         io: millrace_runtime::kind().to_string(),
@@ -73,7 +73,7 @@ async fn broker(shard: &Rc<Shard>) -> BrokerReport {
         storage: storage_status::summary(shard).await.ok(),
         certificates: expiries
             .into_iter()
-            .map(|(certificate, end)| CertificateEnd {
+            .map(|(certificate, end)| CertificateValidity {
                 certificate,
                 seconds: end - now,
             })

@@ -44,8 +44,8 @@ pub async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Rejection> {
             .flat_map(|service| service.pushed_client_metrics())
             .collect::<Vec<_>>()
     };
-    for of_one in shard.on_all(collect_local).await {
-        reports.extend(of_one?);
+    for shard_reports in shard.on_all(collect_local).await {
+        reports.extend(shard_reports?);
     }
     Ok(reports)
 }

@@ -6,7 +6,7 @@
 use millrace_runtime::collections::HashMap;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
-use millrace_shard::shard::services::Connected;
+use millrace_shard::shard::services::ListedConnection;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -52,13 +52,13 @@ pub(super) async fn respond(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page
 pub(super) async fn gather(
     shard: &Rc<Shard>,
     requested: &[ShardId],
-) -> Result<Vec<Connected>, Rejection> {
+) -> Result<Vec<ListedConnection>, Rejection> {
     let mut connections = Vec::new();
     for owner in requested {
         let local = async |shard: Rc<Shard>| {
             let mut local = Vec::new();
             for service in shard.services().iter() {
-                local.extend(service.connected(&shard).await);
+                local.extend(service.list_connections(&shard).await);
             }
             local
         };
@@ -69,12 +69,12 @@ pub(super) async fn gather(
 
 /// Lists the current connections, busiest first, with their rates since `before`.
 fn document(
-    before: Vec<Connected>,
-    now: Vec<Connected>,
+    before: Vec<ListedConnection>,
+    now: Vec<ListedConnection>,
     seconds: f64,
     limit: usize,
 ) -> ConnectionsDocument {
-    let key = |connected: &Connected| (connected.id, connected.entry.peer.clone());
+    let key = |connected: &ListedConnection| (connected.id, connected.entry.peer.clone());
     let bytes = |entry: &ConnectionEntry| (entry.bytes_in, entry.bytes_out);
     let before: HashMap<_, _> = before
         .iter()
@@ -90,10 +90,11 @@ fn document(
         entry
     });
     let mut connections: Vec<ConnectionEntry> = with_rates.collect();
-    let busy = |entry: &ConnectionEntry| entry.bytes_in_per_second + entry.bytes_out_per_second;
+    let total_rate =
+        |entry: &ConnectionEntry| entry.bytes_in_per_second + entry.bytes_out_per_second;
     sort::by(&mut connections, |a, b| {
         let by_bytes = || (b.bytes_in + b.bytes_out).cmp(&(a.bytes_in + a.bytes_out));
-        busy(b).total_cmp(&busy(a)).then_with(by_bytes)
+        total_rate(b).total_cmp(&total_rate(a)).then_with(by_bytes)
     });
     let total = connections.len() as u64;
     connections.truncate(limit);
@@ -108,13 +109,13 @@ fn document(
 mod tests {
     use super::*;
 
-    fn connected(id: usize, bytes_in: u64) -> Connected {
+    fn connected(id: usize, bytes_in: u64) -> ListedConnection {
         let entry = ConnectionEntry {
             peer: "127.0.0.1:1".to_owned(),
             bytes_in,
             ..ConnectionEntry::default()
         };
-        Connected { id, entry }
+        ListedConnection { id, entry }
     }
 
     #[test]

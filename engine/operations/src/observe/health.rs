@@ -30,7 +30,7 @@ pub(super) const KEYS: &[&str] = &["format", "limit", "topic", "partition"];
 
 /// The output format of `/troubles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum Format {
     Text,
     Json,
     /// Only the message of each problem.
@@ -65,8 +65,8 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     if shard.check_joined().is_err() {
         return Some("the broker has not joined its cluster yet");
     }
-    if let Some(awaited) = crate::operations::missing_security(shard) {
-        return Some(awaited);
+    if let Some(reason) = crate::operations::missing_security(shard) {
+        return Some(reason);
     }
     // A standalone broker cannot be fenced.
     shard.peers()?;
@@ -87,11 +87,11 @@ pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> ProblemsDocument 
         true => DEFAULT_LIMIT,
         false => MAX_LISTED,
     };
-    let too_long = async {
+    let timed_out = async {
         sleep(RESPONSE_TIMEOUT).await;
         Ok(Vec::new())
     };
-    let found_problems = or(problems(shard), too_long).await;
+    let found_problems = or(problems(shard), timed_out).await;
     with_partitions(condition(shard), found_problems.unwrap_or_default(), limit)
 }
 
@@ -102,13 +102,13 @@ pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> ProblemsDocument 
 pub async fn not_in_sync(shard: &Shard) -> Option<String> {
     // The clone is cheap because it shares its contents with the original.
     let cluster = shard.metadata().cluster().clone();
-    let this = shard.broker();
+    let local_id = shard.broker();
     let (mut missing, mut time_slice) = (0_u32, TimeSlice::default());
     for topic in cluster.topics() {
         for (_, partition) in topic.logs() {
             let is_replica =
-                partition.replicas.contains(&this) && !partition.adding.contains(&this);
-            missing += u32::from(is_replica && !partition.in_sync.contains(&this));
+                partition.replicas.contains(&local_id) && !partition.adding.contains(&local_id);
+            missing += u32::from(is_replica && !partition.in_sync.contains(&local_id));
             time_slice.proceed().await;
         }
     }
@@ -120,12 +120,12 @@ pub(super) async fn respond(
     query: &Query<'_>,
     may_describe: TopicFilter<'_>,
 ) -> Result<Page, PageError> {
-    let forms = [
-        ("text", Form::Text),
-        ("json", Form::Json),
-        ("message", Form::Message),
+    let formats = [
+        ("text", Format::Text),
+        ("json", Format::Json),
+        ("message", Format::Message),
     ];
-    let form = query.one_of("format", &forms)?;
+    let format = query.one_of("format", &formats)?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let (topic, partition) = (query.value("topic"), query.value("partition"));
     let visible = |entry: ProblemEntry| may_describe(&entry.topic).then_some(entry);
@@ -135,20 +135,20 @@ pub(super) async fn respond(
         topic.is_none_or(|topic| topic == problem.topic)
             && partition.is_none_or(|partition| partition.parse() == Ok(problem.partition))
     });
-    let broker = match form {
-        Form::Text | Form::Json => ProblemsDocument {
+    let broker = match format {
+        Format::Text | Format::Json => ProblemsDocument {
             set_aside: SetAside::collect(shard, may_describe)
                 .await?
                 .messages(may_describe),
             ..broker_health(shard).await?
         },
-        Form::Message => condition(shard),
+        Format::Message => condition(shard),
     };
     let document = with_partitions(broker, found_problems, limit);
-    Ok(match form {
-        Form::Text => text(document.to_string()),
-        Form::Json => json(&document),
-        Form::Message => {
+    Ok(match format {
+        Format::Text => text(document.to_string()),
+        Format::Json => json(&document),
+        Format::Message => {
             // Clients show these as the cause of a storage error.
             let messages = document.troubles.iter().filter(|it| it.trouble != BLOCKED);
             text(messages.map(|it| it.message.clone() + "\n").collect())
@@ -180,7 +180,7 @@ fn condition(shard: &Shard) -> ProblemsDocument {
         not_ready: not_ready(shard).map(str::to_owned),
         disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
         is_cpu_throttled: shard.is_cpu_throttled(),
-        certificates: shard.certificates().rejected(),
+        certificates: shard.certificates().load_errors(),
         ..ProblemsDocument::default()
     }
 }
@@ -192,12 +192,12 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument,
         [Counter::ScrubFindings, Counter::LogRepairs].map(|it| shard.metrics().counter(it))
     };
     let mut repairs = RepairCounts::default();
-    for of_one in shard.on_all(counts).await {
-        let [found, repaired] = of_one?;
+    for shard_counts in shard.on_all(counts).await {
+        let [found, repaired] = shard_counts?;
         repairs.scrub_findings += found;
         repairs.log_repairs += repaired;
     }
-    let (expiries, now) = (shard.certificates().ends(), clock::timestamp().0 / 1000);
+    let (expiries, now) = (shard.certificates().expiries(), clock::timestamp().0 / 1000);
     let expiring = expiries
         .into_iter()
         .filter_map(|(name, end)| CertificateExpiry::new(name, end - now));
@@ -221,8 +221,8 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument,
 pub async fn problems(shard: &Rc<Shard>) -> Result<Vec<ProblemEntry>, Rejection> {
     let mut problems = Vec::new();
     let collect_local = async |shard: Rc<Shard>| local_problems(&shard);
-    for of_one in shard.on_all(collect_local).await {
-        problems.extend(of_one?);
+    for shard_problems in shard.on_all(collect_local).await {
+        problems.extend(shard_problems?);
     }
     Ok(problems)
 }
@@ -241,11 +241,11 @@ impl SetAside {
         may_describe: TopicFilter<'_>,
     ) -> Result<Self, Rejection> {
         let mut listed = Vec::new();
-        for of_one in shard
+        for shard_entries in shard
             .on_all(async |it: Rc<Shard>| recovery::set_aside(&it))
             .await
         {
-            let entries = of_one?
+            let entries = shard_entries?
                 .into_iter()
                 .map(|(log, message)| (shard.metadata().name(log.topic).to_string(), message));
             listed.extend(entries.filter(|(topic, _)| may_describe(topic)));
@@ -275,7 +275,7 @@ fn local_problems(shard: &Shard) -> Vec<ProblemEntry> {
         partition: problem.partition.0,
         trouble: problem.kind.name().to_owned(),
         since_ms: problem.since.0,
-        message: problem.what.to_string(),
+        message: problem.description.to_string(),
     });
     let offline = shard.offline().into_iter();
     let offline = offline.map(|(log, rejection, since)| UnavailablePartition {

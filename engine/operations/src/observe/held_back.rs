@@ -25,7 +25,7 @@ pub(super) async fn respond(
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let visible = |entry: HeldBackEntry| may_describe(&entry.topic).then_some(entry);
-    let partitions = of_all_shards(shard).await?;
+    let partitions = gather(shard).await?;
     let mut partitions = shard.pace().filter_map(partitions, visible).await;
     if let Some(topic) = query.value("topic") {
         partitions.retain(|entry| entry.topic == topic);
@@ -45,7 +45,7 @@ pub(super) async fn respond(
 
 /// Returns the same data for the metrics.
 pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Rejection> {
-    let entries = of_all_shards(shard).await?;
+    let entries = gather(shard).await?;
     let overdue = entries.iter().filter(|entry| entry.is_late).count() as u64;
     let omitted = entries.len().saturating_sub(DEFAULT_LIMIT) as u64;
     let held_back = entries
@@ -64,11 +64,11 @@ pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Reje
 }
 
 /// Collects the partitions from all shards, oldest transaction first.
-pub(super) async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Rejection> {
+pub(super) async fn gather(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Rejection> {
     let mut entries = Vec::new();
     let collect_local = async |shard: Rc<Shard>| local_held_back(&shard).await;
-    for of_one in shard.on_all(collect_local).await {
-        entries.extend(of_one?);
+    for shard_entries in shard.on_all(collect_local).await {
+        entries.extend(shard_entries?);
     }
     let items = entries.len();
     Ok(offload(items, move || sorted(entries)).await)
@@ -83,8 +83,8 @@ fn sorted(mut entries: Vec<HeldBackEntry>) -> Vec<HeldBackEntry> {
 }
 
 async fn local_held_back(shard: &Shard) -> Vec<HeldBackEntry> {
-    let held_back = shard.held_back().await.into_iter();
-    let entry = held_back.map(|(log, held_back)| HeldBackEntry {
+    let held_back = shard.blocking_transactions().await.into_iter();
+    let entries = held_back.map(|(log, held_back)| HeldBackEntry {
         topic: shard.metadata().name(log.topic).to_string(),
         partition: log.parent().partition.0,
         producer_id: held_back.producer.0,
@@ -95,5 +95,5 @@ async fn local_held_back(shard: &Shard) -> Vec<HeldBackEntry> {
         since_ms: held_back.since.0,
         is_late: held_back.is_late,
     });
-    shard.pace().map(entry, std::convert::identity).await
+    shard.pace().map(entries, std::convert::identity).await
 }

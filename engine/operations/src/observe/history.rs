@@ -8,7 +8,7 @@ use millrace_model::TopicId;
 use millrace_shard::clock::system_ms;
 use millrace_shard::shard::Shard;
 
-use super::report::{Report, covering};
+use super::report::{Report, broker_coverage};
 use super::{Page, PageError, Query, hist, json};
 
 /// The query for the history of one stage.
@@ -54,7 +54,7 @@ impl Report for HistoryReport {
     }
 
     fn label(&self, document: &mut HistoryDocument, broker: u32) {
-        document.brokers = covering(broker);
+        document.brokers = broker_coverage(broker);
     }
 
     fn merge(&self, merged: &mut HistoryDocument, other: HistoryDocument) {

@@ -143,8 +143,8 @@ pub(crate) async fn render_local_page(
 
 /// Returns the console's address for `millctl`, which connects over the native protocol.
 async fn console(shard: &Rc<Shard>) -> Result<String, PageError> {
-    let serving = async |shard: Rc<Shard>| shard.http();
-    let address = shard.on(ShardId(0), serving).await?;
+    let http_address = async |shard: Rc<Shard>| shard.http();
+    let address = shard.on(ShardId(0), http_address).await?;
     let http_disabled =
         || PageError::Missing("HTTP is disabled on this broker: `http` is none".to_owned());
     let address = address.ok_or_else(http_disabled)?;

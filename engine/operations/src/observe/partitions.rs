@@ -15,15 +15,16 @@ pub fn count_partition(
     let is_leaderless = partition.leader.is_none();
     let is_under_min = partition.in_sync.len() < min;
     // As in Kafka (KIP-352), a replica that is still being added is not missing.
-    let is_under = partition.in_sync.len() + partition.adding.len() < partition.replicas.len();
+    let is_under_replicated =
+        partition.in_sync.len() + partition.adding.len() < partition.replicas.len();
     let preferred = partition.target().first().copied();
     counts.total += 1;
     counts.leaderless += u32::from(is_leaderless);
     counts.under_min_in_sync += u32::from(is_under_min);
-    counts.under_replicated += u32::from(is_under);
+    counts.under_replicated += u32::from(is_under_replicated);
     counts.reassigning += u32::from(partition.is_reassigning());
     counts.led_elsewhere += u32::from(!is_leaderless && partition.leader != preferred);
-    match (is_leaderless, is_under_min, is_under) {
+    match (is_leaderless, is_under_min, is_under_replicated) {
         (true, ..) => Some(Trouble::Leaderless),
         (_, true, _) => Some(Trouble::UnderMinInSync),
         (.., true) => Some(Trouble::UnderReplicated),

@@ -43,7 +43,7 @@ pub(crate) trait Report: Clone + Send + 'static {
 }
 
 /// Returns the coverage of one broker whose uptime is not needed.
-pub(super) fn covering(broker: u32) -> Coverage {
+pub(super) fn broker_coverage(broker: u32) -> Coverage {
     let broker = CoveredBroker {
         broker,
         ..CoveredBroker::default()

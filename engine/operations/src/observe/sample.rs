@@ -11,7 +11,7 @@ use millrace_replication::cluster::{ClusterTopic, DiskFault};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
-use millrace_shard::shard::services::Connected;
+use millrace_shard::shard::services::ListedConnection;
 
 use super::{Page, PageError, TopicFilter, connections, held_back, json};
 use crate::coordinator::groups;
@@ -70,7 +70,7 @@ pub(super) async fn respond(
         sample.shards.push(part);
     }
     sample.commits = commits(shard, may_describe).await?;
-    let transactions = held_back::of_all_shards(shard).await?;
+    let transactions = held_back::gather(shard).await?;
     sample.transactions = pace
         .filter_map(transactions, |it| may_describe(&it.topic).then_some(it))
         .await;
@@ -81,8 +81,8 @@ pub(super) async fn respond(
     let finish = move || {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         sample.host = host(&read("/proc/stat"), &read("/proc/net/snmp"));
-        sample.host.memory_stall_us = Kernel::current().waited().as_micros() as u64;
-        sample.host.throttled_us = Kernel::current().throttled().as_micros() as u64;
+        sample.host.memory_stall_us = Kernel::current().memory_stall_time().as_micros() as u64;
+        sample.host.throttled_us = Kernel::current().throttled_time().as_micros() as u64;
         add_connections(connections, &mut sample);
         json(&sample)
     };
@@ -123,7 +123,7 @@ async fn add_placement(shard: &Shard, sample: &mut BrokerSample) {
     }
 }
 
-fn add_connections(connections: Vec<Connected>, sample: &mut BrokerSample) {
+fn add_connections(connections: Vec<ListedConnection>, sample: &mut BrokerSample) {
     let mut connections: Vec<_> = connections.into_iter().map(|it| it.entry).collect();
     for group in connections.iter_mut().filter_map(|it| it.group.take()) {
         if sample.active_groups.len() < MAX_GROUPS {

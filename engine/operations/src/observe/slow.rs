@@ -6,7 +6,7 @@ use std::rc::Rc;
 use millrace_latency::{Coverage, SlowDocument, SlowEntry, Stage, VERSION};
 use millrace_shard::shard::Shard;
 
-use super::report::{Report, covering};
+use super::report::{Report, broker_coverage};
 use super::{Page, PageError, Query, TopicFilter, json, shards, text};
 
 /// Default number of batches listed.
@@ -70,7 +70,7 @@ impl Report for SlowReport {
     }
 
     fn label(&self, document: &mut SlowDocument, broker: u32) {
-        document.brokers = covering(broker);
+        document.brokers = broker_coverage(broker);
         document
             .batches
             .iter_mut()

@@ -31,7 +31,7 @@ pub(super) async fn respond(
                 "topic `{name}` does not exist, or you may not describe it"
             ))
         })?;
-    let if_local = |(log, _)| shard.metadata().is_held(log).then_some((log, ()));
+    let if_local = |(log, _)| shard.metadata().has_replica(log).then_some((log, ()));
     let logs = shard.pace().filter_map(topic.logs(), if_local).await;
     let find_placement = |owner: Rc<Shard>, log, ()| async move { Ok(placement(&owner, log)) };
     let entries = call_owners(shard, logs, find_placement).await.into_iter();

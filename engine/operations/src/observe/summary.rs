@@ -31,7 +31,7 @@ pub struct ClusterSummary {
     /// The number of leaders and of replicas on each broker.
     pub brokers: BTreeMap<BrokerId, (u32, u32)>,
     /// Number of partitions being reassigned. `moves` lists the first of them.
-    pub moving: usize,
+    pub reassigning: usize,
     pub moves: Vec<Move>,
     /// The partitions with one replica, if there are any and the cluster has several brokers.
     pub single_replicas: Option<SingleReplicas>,
@@ -69,7 +69,7 @@ pub async fn cluster_summary(shard: &Shard, cluster: &Cluster) -> ClusterSummary
             let remaining = partition.replicas.len() - partition.removing.len();
             single.partitions += u64::from(remaining == 1);
             if !(partition.adding.is_empty() && partition.removing.is_empty()) {
-                summary.moving += 1;
+                summary.reassigning += 1;
                 if summary.moves.len() < MAX_LISTED {
                     summary.moves.push(Move {
                         topic: Arc::clone(&topic.name),

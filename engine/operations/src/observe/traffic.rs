@@ -16,7 +16,7 @@ pub struct Traffic {
     pub out_bytes: u64,
     pub out_records: u64,
     /// Latencies from the first byte of a batch to its acknowledgement.
-    pub acknowledged: Counts,
+    pub ack_latencies: Counts,
 }
 
 /// Sums the traffic of all shards.
@@ -33,16 +33,16 @@ pub async fn traffic(shard: &Rc<Shard>) -> Result<Traffic, Rejection> {
             in_records: metrics.counter(Counter::RecordsIn),
             out_bytes: metrics.counter(Counter::BytesOut),
             out_records: metrics.counter(Counter::RecordsOut),
-            acknowledged: metrics.acknowledged(),
+            ack_latencies: metrics.ack_latencies(),
         }
     };
-    for of_one in shard.on_all(collect_local).await {
-        let shard_traffic = of_one?;
+    for result in shard.on_all(collect_local).await {
+        let shard_traffic = result?;
         total.in_bytes += shard_traffic.in_bytes;
         total.in_records += shard_traffic.in_records;
         total.out_bytes += shard_traffic.out_bytes;
         total.out_records += shard_traffic.out_records;
-        total.acknowledged.merge(&shard_traffic.acknowledged);
+        total.ack_latencies.merge(&shard_traffic.ack_latencies);
     }
     Ok(total)
 }

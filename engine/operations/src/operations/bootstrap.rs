@@ -84,14 +84,14 @@ pub async fn create_users(shard: Rc<Shard>) {
         return;
     }
     shard.joined().wait().await;
-    for (file, requested) in reset.into_iter().chain(first) {
-        while requested == UserAction::Reset || !shard.access().setup().has_users {
-            let Err(reason) = create_user(&shard, &file, requested).await else {
+    for (file, action) in reset.into_iter().chain(first) {
+        while action == UserAction::Reset || !shard.access().setup().has_users {
+            let Err(reason) = create_user(&shard, &file, action).await else {
                 break;
             };
             // Never log the file's contents, even if they are malformed: they are secret.
             millrace_log::error!(file = %file.display(), why = reason, "cannot create the bootstrap user");
-            if requested == UserAction::Reset {
+            if action == UserAction::Reset {
                 break;
             }
             sleep(LONG_RETRY_BACKOFF).await;
@@ -99,7 +99,7 @@ pub async fn create_users(shard: Rc<Shard>) {
     }
 }
 
-async fn create_user(shard: &Shard, file: &Path, requested: UserAction) -> Result<(), String> {
+async fn create_user(shard: &Shard, file: &Path, action: UserAction) -> Result<(), String> {
     let salts = [logins::nonce(), logins::nonce()];
     let [Ok(salt), Ok(other)] = salts else {
         return Err("cannot obtain random bytes from the system".to_owned());
@@ -107,14 +107,14 @@ async fn create_user(shard: &Shard, file: &Path, requested: UserAction) -> Resul
     let path: PathBuf = file.into();
     let read = blocking(move || read(&path, [salt, other])).await;
     let (name, passwords) = read.map_err(|error| error.to_string())?;
-    while let Err(rejection) = put(shard, &name, &passwords, requested).await {
+    while let Err(rejection) = store_user(shard, &name, &passwords, action).await {
         if !rejection.code.is_retriable() {
             return Err(rejection.message);
         }
         sleep(RETRY_BACKOFF).await;
     }
     millrace_log::info!(user = name, file = %file.display(), "created the bootstrap user with full permissions");
-    match requested {
+    match action {
         UserAction::CreateFirst => Ok(()),
         // Remove the file, or the next start would undo a later password change.
         UserAction::Reset => {
@@ -134,9 +134,9 @@ fn read(
     {
         millrace_log::warn!(file = %file.display(), "the spaces or quotes around the password are part of the password");
     }
-    let rounds =
+    let iterations =
         NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default iteration count is not zero");
-    Ok((name, for_every_mechanism(&password, salts, rounds)))
+    Ok((name, for_every_mechanism(&password, salts, iterations)))
 }
 
 /// Reads the name and the password. Runs on a blocking thread.
@@ -148,11 +148,11 @@ fn read_user(file: &Path) -> io::Result<(String, Secret)> {
     })
 }
 
-async fn put(
+async fn store_user(
     shard: &Shard,
     name: &str,
     passwords: &[CredentialChange],
-    requested: UserAction,
+    action: UserAction,
 ) -> Result<(), Rejection> {
     let caller = Caller::of_broker(shard.broker(), shard.audit());
     let passwords = passwords.to_vec();
@@ -161,7 +161,7 @@ async fn put(
         let exists = !cluster.credentials(name).is_empty();
         (exists, cluster.users().len() > 0)
     };
-    match (requested, exists) {
+    match (action, exists) {
         // Another broker created the first user in the meantime.
         (UserAction::CreateFirst, _) if has_users => Ok(()),
         (UserAction::Reset, true) => users::restore(shard, &caller, name, passwords).await,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_console::query::Query;
 use millrace_console::record::Record;
-use millrace_console::responses::{LookedAt, Undecoded};
+use millrace_console::responses::{ScanTotals, Undecoded};
 use millrace_macros::boxed;
 use millrace_model::batch::{self, BatchHeader, RecordBatch};
 use millrace_model::{Compression, Decompressor, ErrorCode, LogId, Offset, Timestamp};
@@ -56,7 +56,7 @@ const ISOLATION: Isolation = Isolation::Committed;
 
 /// The start position of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum From {
+pub enum StartPosition {
     /// At the first record.
     Start,
     /// After the last record.
@@ -79,7 +79,7 @@ pub enum Direction {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RecordRange {
     pub way: Direction,
-    pub from: From,
+    pub from: StartPosition,
     /// The oldest timestamp that a backward read returns.
     #[serde(with = "as_text::option")]
     pub since: Option<Timestamp>,
@@ -132,7 +132,7 @@ pub struct RecordPage {
     pub next: Offset,
     /// Whether there are currently no further records.
     pub is_end: bool,
-    pub looked_at: LookedAt,
+    pub looked_at: ScanTotals,
     #[serde(default)]
     pub undecoded: Undecoded,
     /// The timestamp that the read has reached.
@@ -142,7 +142,7 @@ pub struct RecordPage {
 
 /// The readable range of a partition.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Ends {
+pub struct ReadableRange {
     #[serde(with = "as_text")]
     pub log_start: Offset,
     #[serde(with = "as_text")]
@@ -167,18 +167,18 @@ pub async fn read(
     log: LogId,
     requested: RecordRange,
 ) -> Result<RecordPage, Rejection> {
-    names::may_use_log(shard, caller, Operation::Read, log)?;
+    names::authorize_log(shard, caller, Operation::Read, log)?;
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         refresh_offsets(&partition).await?;
         let decoder = Decoder::for_log(&shard, log);
-        let reading = async move {
+        let task = async move {
             Reader::begin(&partition, requested, decoder)
                 .await?
                 .run()
                 .await
         };
-        shard.spawn_catch_up(reading).await
+        shard.spawn_catch_up(task).await
     };
     call_owner(shard, log, read).await
 }
@@ -188,12 +188,16 @@ pub async fn read(
 /// # Errors
 /// The same as [`read`].
 #[boxed]
-pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Rejection> {
-    names::may_use_log(shard, caller, Operation::Read, log)?;
+pub async fn ends(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    log: LogId,
+) -> Result<ReadableRange, Rejection> {
+    names::authorize_log(shard, caller, Operation::Read, log)?;
     let ends = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         refresh_offsets(&partition).await?;
-        Ok(Ends {
+        Ok(ReadableRange {
             log_start: partition.log_start(),
             high_watermark: partition.high_watermark(),
             last_stable: Some(ISOLATION.end(&partition)),
@@ -214,11 +218,11 @@ pub async fn value(
     log: LogId,
     offset: Offset,
 ) -> Result<Option<Bytes>, Rejection> {
-    names::may_use_log(shard, caller, Operation::Read, log)?;
+    names::authorize_log(shard, caller, Operation::Read, log)?;
     let value = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         refresh_offsets(&partition).await?;
-        let reading = async move {
+        let task = async move {
             let end = ISOLATION.end(&partition);
             let runs = partition
                 .read(offset..end, 0, Access::Random)
@@ -230,7 +234,7 @@ pub async fn value(
             };
             blocking(move || value_in(&batch, offset)).await
         };
-        shard.spawn_catch_up(reading).await
+        shard.spawn_catch_up(task).await
     };
     call_owner(shard, log, value).await
 }
@@ -303,15 +307,15 @@ impl Reader {
         };
         let start = partition.log_start();
         let next = match requested.from {
-            From::Start => start,
-            From::End => end,
-            From::Since(time) => first_since(time).await?,
-            From::At(offset) if requested.way == Direction::Back => offset.min(end),
-            From::At(offset) if offset < start || offset > partition.log_end() => {
+            StartPosition::Start => start,
+            StartPosition::End => end,
+            StartPosition::Since(time) => first_since(time).await?,
+            StartPosition::At(offset) if requested.way == Direction::Back => offset.min(end),
+            StartPosition::At(offset) if offset < start || offset > partition.log_end() => {
                 let error = ReadError::OutOfRange { offset, start, end };
                 return Err(reject(partition, &error));
             }
-            From::At(offset) => offset,
+            StartPosition::At(offset) => offset,
         };
         let floor = match requested.since {
             Some(time) => first_since(time).await?,
@@ -358,7 +362,7 @@ impl Reader {
         }
         let (records, next) = self.read(from..end).await?;
         self.page.next = next;
-        self.take(records);
+        self.add_to_page(records);
         self.page.is_end = self.page.next >= end;
         Ok(())
     }
@@ -382,14 +386,14 @@ impl Reader {
             from = next;
         }
         records.reverse();
-        self.take(records);
+        self.add_to_page(records);
         self.page.is_end = self.page.next <= self.floor;
         Ok(())
     }
 
     /// Adds records up to the count and size limits. If some are left over, the next page starts
     /// after the last one added.
-    fn take(&mut self, records: Vec<Record>) {
+    fn add_to_page(&mut self, records: Vec<Record>) {
         let max = self.requested.records - self.page.records.len();
         let mut count = 0;
         while count < max.min(records.len()) && self.remaining_bytes > 0 {
@@ -436,20 +440,20 @@ impl Reader {
                     self.time_slice.proceed().await;
                     continue;
                 }
-                let check = BatchFilter {
+                let filter = BatchFilter {
                     partition: self.partition.id().partition.0,
                     range: range.clone(),
                     query: Arc::clone(&self.requested.query),
-                    shown: self.requested.shown,
+                    max_shown_bytes: self.requested.shown,
                 };
                 let (records, scanned) = match is_large(&header) {
                     true => {
                         let bytes = bytes.to_vec();
                         self.time_slice
-                            .awaiting(blocking(move || check.at(&bytes)))
+                            .wait_for(blocking(move || filter.scan(&bytes)))
                             .await?
                     }
-                    false => check.at(bytes)?,
+                    false => filter.scan(bytes)?,
                 };
                 self.page.looked_at.records += scanned;
                 matches.extend(records);
@@ -458,7 +462,7 @@ impl Reader {
         }
         if let Some(decoder) = self.decoder.clone().filter(|_| !to_decode.is_empty()) {
             let scan = decoder.scan(to_decode, range, self.requested.clone());
-            let scan = self.time_slice.awaiting(scan).await?;
+            let scan = self.time_slice.wait_for(scan).await?;
             self.page.looked_at.records += scan.scanned;
             self.page.undecoded.add(&scan.undecoded);
             matches = scan.records;
@@ -536,12 +540,12 @@ struct BatchFilter {
     partition: u32,
     range: Range<Offset>,
     query: Arc<Query>,
-    shown: usize,
+    max_shown_bytes: usize,
 }
 
 impl BatchFilter {
     /// Returns the matching records and the number of records scanned.
-    fn at(&self, bytes: &[u8]) -> Result<(Vec<Record>, u64), Rejection> {
+    fn scan(&self, bytes: &[u8]) -> Result<(Vec<Record>, u64), Rejection> {
         let mut scratch = Decompressor::new();
         let batch = RecordBatch::check(bytes).map_err(|error| unreadable(&error))?;
         let header = *batch.header();
@@ -556,7 +560,12 @@ impl BatchFilter {
         for record in records {
             let record = record.map_err(|error| unreadable(&error))?;
             if self.range.contains(&record.offset) && self.query.matches(self.partition, &record) {
-                matches.push(Record::of(self.partition, &header, &record, self.shown));
+                matches.push(Record::of(
+                    self.partition,
+                    &header,
+                    &record,
+                    self.max_shown_bytes,
+                ));
             }
         }
         Ok((matches, scanned))

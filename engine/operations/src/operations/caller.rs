@@ -102,7 +102,8 @@ impl Caller<'_> {
             operation,
             resource,
         };
-        self.audit.changed(self, self.origin(), kind, &subject);
+        self.audit
+            .record_change(self, self.origin(), kind, &subject);
     }
 
     /// Returns the caller's details for the audit file.

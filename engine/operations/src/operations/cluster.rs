@@ -94,7 +94,7 @@ pub async fn elect(
         };
         let rejected = match shard.controller().propose(command).await {
             Ok(CommandResult::Partitions(outcomes)) if outcomes.len() == partitions.len() => {
-                results.extend(outcomes.iter().map(|outcome| validated(outcome.code)));
+                results.extend(outcomes.iter().map(|outcome| election_result(outcome.code)));
                 continue;
             }
             Ok(_) => {
@@ -117,7 +117,7 @@ pub async fn elect(
     results
 }
 
-fn validated(code: ErrorCode) -> Result<(), Rejection> {
+fn election_result(code: ErrorCode) -> Result<(), Rejection> {
     let message = match code {
         ErrorCode::None => return Ok(()),
         ErrorCode::ElectionNotNeeded => "the partition already has the requested leader",
@@ -145,15 +145,15 @@ pub async fn cordon(
 ) -> Result<(), Rejection> {
     caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     if cordoned {
-        shard.metadata().cluster().check_emptying(broker)?;
+        shard.metadata().cluster().check_drain(broker)?;
     }
     let command = Command::Cordon { broker, cordoned };
     shard.controller().propose(command).await?;
-    let done = match cordoned {
+    let message = match cordoned {
         true => "broker cordoned",
         false => "broker uncordoned",
     };
-    caller.audit_change(done, Operation::Alter, "broker", broker);
+    caller.audit_change(message, Operation::Alter, "broker", broker);
     Ok(())
 }
 
@@ -224,10 +224,10 @@ pub async fn set_transaction_version(
     level: u8,
 ) -> Result<(), Rejection> {
     caller.authorize(Operation::Alter, Resource::CLUSTER)?;
-    let now = shard.metadata().cluster().feature_level();
-    let level_of_cluster = now.max(TRANSACTIONS);
-    if now < level_of_cluster {
-        set_feature_level(shard, caller, level_of_cluster).await?;
+    let current_level = shard.metadata().cluster().feature_level();
+    let required_level = current_level.max(TRANSACTIONS);
+    if current_level < required_level {
+        set_feature_level(shard, caller, required_level).await?;
     }
     let command = Command::AlterNamedConfigs {
         owner: NamedOwner::all_brokers(),

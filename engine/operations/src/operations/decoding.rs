@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use millrace_console::record::{BySchema, DisplayBytes, LISTED_BYTES, Record};
+use millrace_console::record::{DisplayBytes, LISTED_BYTES, Record, SchemaDecoding};
 use millrace_console::responses::Undecoded;
 use millrace_model::batch::{self, BatchError, BatchHeader, RecordBatch};
 use millrace_model::{Decompressor, ErrorCode, LogId, Offset};
@@ -200,12 +200,12 @@ impl Outcome {
         }
     }
 
-    fn preview(&self, max: usize) -> BySchema {
+    fn preview(&self, max: usize) -> SchemaDecoding {
         let decoded = self.result.as_ref().ok();
         let json = decoded
             .map(|it| DisplayBytes::of(it.json.as_bytes(), max))
             .unwrap_or_default();
-        BySchema {
+        SchemaDecoding {
             id: self.id.to_string(),
             format: decoded.map(|it| it.format.to_owned()),
             json: json.text,

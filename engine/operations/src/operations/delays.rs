@@ -55,8 +55,8 @@ pub async fn list(
     };
     let collect_local = async |shard: Rc<Shard>| shard.service::<Movers>().statistics(&shard).await;
     let mut entries = Vec::new();
-    for of_one in shard.on_all(collect_local).await {
-        entries.extend(shard.pace().filter_map(of_one?, describe).await);
+    for shard_statistics in shard.on_all(collect_local).await {
+        entries.extend(shard.pace().filter_map(shard_statistics?, describe).await);
     }
     let sorted = offload(entries.len(), move || {
         sort::by(&mut entries, |a, b| {

@@ -40,7 +40,7 @@ pub async fn measure(
 ) -> Result<Vec<ReplicaUse>, Rejection> {
     let logs = shard.pace().map(logs, |log| (log, ())).await;
     let measure = |owner: Rc<Shard>, log, ()| async move {
-        if owner.directories().of(log).is_none() && owner.metadata().is_held(log) {
+        if owner.directories().of(log).is_none() && owner.metadata().has_replica(log) {
             // The entry stays in memory if it cannot be saved.
             let _ = Box::pin(owner.directories().place(log)).await;
         }
@@ -92,7 +92,7 @@ pub async fn move_replica(
     let (log, index) = (log?.parent(), target.index());
     shard.metadata().partition(log)?;
     let name = partition_name(&shard.metadata().name(log.topic), log);
-    let is_local = shard.metadata().is_held(log);
+    let is_local = shard.metadata().has_replica(log);
     match source.filter(|_| is_local) {
         Some(source) => source.check_online()?,
         None => shard.directories().prefer(log, index),

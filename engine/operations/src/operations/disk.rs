@@ -62,7 +62,7 @@ pub(crate) async fn measure(
     may_describe: &dyn Fn(&str) -> bool,
 ) -> Result<DiskUse, Rejection> {
     let cluster = shard.metadata().cluster().clone();
-    let if_local = |(log, _)| shard.metadata().is_held(log).then_some(log);
+    let if_local = |(log, _)| shard.metadata().has_replica(log).then_some(log);
     let logs = cluster.topics().flat_map(|topic| topic.logs());
     let logs = shard.pace().filter_map(logs, if_local).await;
     let replicas = directories::measure(shard, logs.into_iter()).await?;

@@ -31,12 +31,12 @@ pub struct Figures {
 
 /// Totals over the open partitions of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sum {
+pub struct TopicFigures {
     pub bytes: u64,
     pub taken: ProducedTotals,
 }
 
-impl Sum {
+impl TopicFigures {
     pub fn add(&mut self, bytes: u64, produced: ProducedTotals) {
         self.bytes += bytes;
         self.taken.bytes += produced.bytes;
@@ -61,16 +61,16 @@ fn figures(shard: &Shard, partition: &Partition) -> Figures {
 ///
 /// # Errors
 /// A shard has ended.
-pub(crate) async fn of_open(
+pub(crate) async fn of_open_logs(
     shard: &Rc<Shard>,
     logs: Vec<LogId>,
 ) -> Result<HashMap<LogId, Figures>, Rejection> {
     let mut by_log = HashMap::default();
-    let mut of_owner: HashMap<ShardId, Vec<LogId>> = HashMap::default();
+    let mut by_owner: HashMap<ShardId, Vec<LogId>> = HashMap::default();
     for log in logs {
-        of_owner.entry(shard.owner(log)).or_default().push(log);
+        by_owner.entry(shard.owner(log)).or_default().push(log);
     }
-    for (owner, logs) in of_owner {
+    for (owner, logs) in by_owner {
         let collect_local = async move |shard: Rc<Shard>| {
             let (mut by_log, mut pace) = (Vec::new(), shard.pace());
             for log in logs {
@@ -94,10 +94,10 @@ pub(crate) async fn of_open(
 /// # Errors
 /// A shard has ended.
 #[boxed]
-pub async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>, Rejection> {
-    let mut totals: HashMap<TopicId, Sum> = HashMap::default();
+pub async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, TopicFigures>, Rejection> {
+    let mut totals: HashMap<TopicId, TopicFigures> = HashMap::default();
     let collect_local = async |shard: Rc<Shard>| {
-        let mut sums: HashMap<TopicId, Sum> = HashMap::default();
+        let mut sums: HashMap<TopicId, TopicFigures> = HashMap::default();
         let mut pace = shard.pace();
         for partition in shard.open_partitions() {
             let log = partition.id();
@@ -111,8 +111,8 @@ pub async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>, Reject
         sums
     };
     let mut pace = shard.pace();
-    for of_one in shard.on_all(collect_local).await {
-        for (topic, sum) in of_one? {
+    for shard_totals in shard.on_all(collect_local).await {
+        for (topic, sum) in shard_totals? {
             pace.step().await;
             totals.entry(topic).or_default().add(sum.bytes, sum.taken);
         }

@@ -42,19 +42,19 @@ pub(super) fn authorize(
     if caller.permissions.is_none() {
         return Ok(DeniedItems::Nothing);
     }
-    if let Some((operation, group)) = needed(request) {
+    if let Some((operation, group)) = required_permission(request) {
         caller.authorize(operation, Resource::group(group))?;
     }
     let is_allowed =
         |operation, topic: &str| caller.has_permission(operation, Resource::topic(topic));
     Ok(match request {
         Request::Commit(commit) => {
-            let is_rejected = |it: &PartitionCommit| !is_allowed(Operation::Read, &it.topic);
-            remove_denied(&mut commit.offsets, is_rejected)
+            let is_denied = |it: &PartitionCommit| !is_allowed(Operation::Read, &it.topic);
+            remove_denied(&mut commit.offsets, is_denied)
         }
         Request::CommitInTransaction(commit) => {
-            let is_rejected = |it: &PartitionCommit| !is_allowed(Operation::Read, &it.topic);
-            remove_denied(&mut commit.commit.offsets, is_rejected)
+            let is_denied = |it: &PartitionCommit| !is_allowed(Operation::Read, &it.topic);
+            remove_denied(&mut commit.commit.offsets, is_denied)
         }
         Request::DeleteOffsets { partitions, .. } => {
             remove_denied(partitions, |(topic, _)| !is_allowed(Operation::Read, topic))
@@ -68,9 +68,9 @@ pub(super) fn authorize(
         Request::DescribeStreams { .. } => DeniedItems::FilterResponse,
         Request::FetchOffsets(fetch) => match &mut fetch.partitions {
             Some(topics) => {
-                let rejected =
+                let denied =
                     topics.extract_if(.., |(topic, _)| !is_allowed(Operation::Describe, topic));
-                DeniedItems::Offsets(rejected.flat_map(rejected_offsets).collect())
+                DeniedItems::Offsets(denied.flat_map(denied_offsets).collect())
             }
             None => DeniedItems::FilterResponse,
         },
@@ -139,7 +139,7 @@ impl TopicAcls for SharedAcls {
 }
 
 /// Returns the group permission that a request needs. Listings are filtered per group instead.
-fn needed(request: &Request) -> Option<(Operation, &str)> {
+fn required_permission(request: &Request) -> Option<(Operation, &str)> {
     let (operation, group) = match request {
         Request::ShareHeartbeat(heartbeat) => (Operation::Read, &heartbeat.group),
         Request::Join(join) => (Operation::Read, &join.group),
@@ -165,11 +165,11 @@ fn needed(request: &Request) -> Option<(Operation, &str)> {
 
 impl DeniedItems {
     /// Returns the response if every item was denied, so that the coordinator is not needed.
-    pub(super) fn is_all_of(&self, request: &Request) -> Option<Response> {
-        let Self::Positions(rejected) = self else {
+    pub(super) fn response_if_all_denied(&self, request: &Request) -> Option<Response> {
+        let Self::Positions(denied) = self else {
             return None;
         };
-        let codes = vec![UNAUTHORIZED; rejected.len()];
+        let codes = vec![UNAUTHORIZED; denied.len()];
         match request {
             Request::Commit(commit) if commit.offsets.is_empty() => {
                 Some(Response::Committed(codes))
@@ -188,14 +188,14 @@ impl DeniedItems {
     pub(super) fn apply_to(self, caller: &Caller<'_>, response: Response) -> Response {
         let can_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
         match (self, response) {
-            (Self::Positions(rejected), Response::Committed(codes)) => {
-                Response::Committed(merge_codes(&rejected, codes))
+            (Self::Positions(denied), Response::Committed(codes)) => {
+                Response::Committed(merge_codes(&denied, codes))
             }
-            (Self::Positions(rejected), Response::OffsetsDeleted(codes)) => {
-                Response::OffsetsDeleted(merge_codes(&rejected, codes))
+            (Self::Positions(denied), Response::OffsetsDeleted(codes)) => {
+                Response::OffsetsDeleted(merge_codes(&denied, codes))
             }
-            (Self::Offsets(rejected), Response::Offsets(mut offsets)) => {
-                offsets.extend(rejected);
+            (Self::Offsets(denied), Response::Offsets(mut offsets)) => {
+                offsets.extend(denied);
                 Response::Offsets(offsets)
             }
             (Self::FilterResponse, Response::Offsets(mut offsets)) => {
@@ -207,16 +207,16 @@ impl DeniedItems {
                     return Response::StreamsDescribed(group);
                 }
                 let message = "the group uses topics that the client may not describe";
-                rejected(Rejection::new(UNAUTHORIZED, message))
+                failure_response(Rejection::new(UNAUTHORIZED, message))
             }
             // The members' assignments reveal topic names.
             (Self::FilterResponse, Response::Described(group)) => {
-                let unknown = topics_of(&group).find(|topic| !can_describe(topic));
-                let rejection = unknown.map(|topic| {
+                let hidden = topics_of(&group).find(|topic| !can_describe(topic));
+                let rejection = hidden.map(|topic| {
                     let topic = Resource::topic(topic);
                     caller.rejection(Operation::Describe, topic)
                 });
-                rejection.map_or(Response::Described(group), rejected)
+                rejection.map_or(Response::Described(group), failure_response)
             }
             (_, response) => response,
         }
@@ -224,27 +224,27 @@ impl DeniedItems {
 }
 
 /// Removes the denied items and records their positions.
-fn remove_denied<T>(items: &mut Vec<T>, is_rejected: impl Fn(&T) -> bool) -> DeniedItems {
-    let rejected: Vec<bool> = items.iter().map(is_rejected).collect();
-    if !rejected.contains(&true) {
+fn remove_denied<T>(items: &mut Vec<T>, is_denied: impl Fn(&T) -> bool) -> DeniedItems {
+    let denied: Vec<bool> = items.iter().map(is_denied).collect();
+    if !denied.contains(&true) {
         return DeniedItems::Nothing;
     }
-    let mut flags = rejected.iter();
+    let mut flags = denied.iter();
     items.retain(|_| !flags.next().expect("there is one slot per item"));
-    DeniedItems::Positions(rejected)
+    DeniedItems::Positions(denied)
 }
 
 /// Merges the coordinator's codes with those of the denied items, in request order.
-fn merge_codes(rejected: &[bool], codes: Vec<ErrorCode>) -> Vec<ErrorCode> {
+fn merge_codes(denied: &[bool], codes: Vec<ErrorCode>) -> Vec<ErrorCode> {
     let mut codes = codes.into_iter();
-    let code = |is_rejected: &bool| match is_rejected {
+    let code = |is_denied: &bool| match is_denied {
         true => UNAUTHORIZED,
         false => codes.next().unwrap_or(ErrorCode::UnknownServerError),
     };
-    rejected.iter().map(code).collect()
+    denied.iter().map(code).collect()
 }
 
-fn rejected_offsets(
+fn denied_offsets(
     (topic, partitions): (String, Vec<u32>),
 ) -> impl Iterator<Item = DescribedOffset> {
     let partitions = partitions.into_iter();
@@ -273,7 +273,7 @@ fn topics_of(group: &DescribedGroup) -> impl Iterator<Item = &str> {
 }
 
 /// Converts a rejection to a coordinator response.
-pub(super) fn rejected(rejection: Rejection) -> Response {
+pub(super) fn failure_response(rejection: Rejection) -> Response {
     Response::Failed(Failure {
         code: rejection.code,
         message: Some(rejection.message),

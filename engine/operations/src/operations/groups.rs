@@ -9,7 +9,7 @@ use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
 use super::Caller;
-use super::group_permissions::{DeniedItems, authorize, rejected, topic_permissions};
+use super::group_permissions::{DeniedItems, authorize, failure_response, topic_permissions};
 use crate::coordinator::groups::Groups;
 use crate::coordinator::transactions::InTransaction;
 
@@ -17,11 +17,11 @@ use crate::coordinator::transactions::InTransaction;
 /// future withdraws the request.
 #[boxed]
 pub async fn call(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -> Response {
-    let withheld = match authorize(caller, &mut request) {
-        Ok(withheld) => withheld,
-        Err(rejection) => return rejected(rejection),
+    let denied = match authorize(caller, &mut request) {
+        Ok(denied) => denied,
+        Err(rejection) => return failure_response(rejection),
     };
-    if let Some(reply) = withheld.is_all_of(&request) {
+    if let Some(reply) = denied.response_if_all_denied(&request) {
         return reply;
     }
     if let Request::ConsumerHeartbeat(heartbeat) = &mut request {
@@ -40,15 +40,15 @@ pub async fn call(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) 
             group.escape_debug(),
         );
     }
-    let response = match (withheld, response) {
+    let response = match (denied, response) {
         (DeniedItems::FilterResponse, Response::Listed(groups)) => {
             let visible = |it: ListedGroup| {
-                let may_know = caller.can(Operation::Describe, Resource::group(&it.group));
-                may_know.then_some(it)
+                let may_describe = caller.can(Operation::Describe, Resource::group(&it.group));
+                may_describe.then_some(it)
             };
             Response::Listed(shard.pace().filter_map(groups, visible).await)
         }
-        (withheld, response) => withheld.apply_to(caller, response),
+        (denied, response) => denied.apply_to(caller, response),
     };
     without_unauthorized(shard, caller, response)
 }
@@ -65,8 +65,8 @@ fn without_unauthorized(shard: &Shard, caller: &Caller<'_>, mut response: Respon
         let cluster = shard.metadata().cluster();
         assigned.retain(|owned| {
             let topic = cluster.topic(owned.topic);
-            let may_know = |name: &str| caller.can(Operation::Describe, Resource::topic(name));
-            topic.is_none_or(|topic| may_know(&topic.name))
+            let may_describe = |name: &str| caller.can(Operation::Describe, Resource::topic(name));
+            topic.is_none_or(|topic| may_describe(&topic.name))
         });
     }
     response
@@ -80,7 +80,7 @@ pub async fn call_until(
     release: impl Future<Output = ()>,
 ) -> Response {
     if let Err(rejection) = authorize(caller, &mut request) {
-        return rejected(rejection);
+        return failure_response(rejection);
     }
     let groups = Groups::of(shard);
     groups.call_until(client(caller), request, release).await
@@ -96,14 +96,14 @@ pub async fn commit_in_transaction(
 ) -> Response {
     let id = Resource::transactional_id(&transaction.id);
     if let Err(rejection) = caller.authorize(Operation::Write, id) {
-        return rejected(rejection);
+        return failure_response(rejection);
     }
     let mut request = Request::CommitInTransaction(commit);
-    let withheld = match authorize(caller, &mut request) {
-        Ok(withheld) => withheld,
-        Err(rejection) => return rejected(rejection),
+    let denied = match authorize(caller, &mut request) {
+        Ok(denied) => denied,
+        Err(rejection) => return failure_response(rejection),
     };
-    if let Some(response) = withheld.is_all_of(&request) {
+    if let Some(response) = denied.response_if_all_denied(&request) {
         return response;
     }
     let Request::CommitInTransaction(commit) = request else {
@@ -111,7 +111,7 @@ pub async fn commit_in_transaction(
     };
     let groups = Groups::of(shard);
     let committed = groups.commit_in_transaction(client(caller), transaction, commit);
-    withheld.apply_to(caller, committed.await)
+    denied.apply_to(caller, committed.await)
 }
 
 /// Returns the caller as shown in member lists. Kafka's tools expect the leading slash.

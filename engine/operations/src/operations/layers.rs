@@ -50,9 +50,9 @@ pub struct Layers {
     broker_overrides: Vec<Override>,
     cluster_overrides: Vec<Override>,
     configured: Vec<Entry>,
-    settings_of_kafka: BTreeMap<&'static str, String>,
+    kafka_settings: BTreeMap<&'static str, String>,
     /// Cached chains for all topic defaults, because a request may describe thousands of topics.
-    of_topics: OnceCell<BTreeMap<&'static str, Vec<Layer>>>,
+    topic_defaults: OnceCell<BTreeMap<&'static str, Vec<Layer>>>,
 }
 
 impl Layers {
@@ -63,8 +63,8 @@ impl Layers {
             broker_overrides: cluster.named_configs(&owner).to_vec(),
             cluster_overrides: cluster.named_configs(&NamedOwner::all_brokers()).to_vec(),
             configured: shard.config().entries(),
-            settings_of_kafka: shard.config().settings_of_kafka.clone(),
-            of_topics: OnceCell::new(),
+            kafka_settings: shard.config().settings_of_kafka.clone(),
+            topic_defaults: OnceCell::new(),
         }
     }
 
@@ -91,7 +91,8 @@ impl Layers {
         let mut chain: Vec<Layer> = dynamic.collect();
         // Earlier releases stored dynamic security settings, which have no effect.
         chain.retain(|_| {
-            catalogue::broker(name).is_none_or(|it| it.row.change != catalogue::Change::ReadOnly)
+            catalogue::broker(name)
+                .is_none_or(|it| it.row.update_mode != catalogue::DynamicUpdateMode::ReadOnly)
         });
         chain.extend(self.static_layers(name));
         chain
@@ -99,15 +100,15 @@ impl Layers {
 
     /// Returns the chain of the broker setting that provides a topic setting's default. Empty if
     /// there is no such broker setting.
-    pub fn default_of_topics(&self, setting: &str) -> &[Layer] {
-        let of_topics = self.of_topics.get_or_init(|| {
+    pub fn topic_default_chain(&self, setting: &str) -> &[Layer] {
+        let topic_defaults = self.topic_defaults.get_or_init(|| {
             let with_default = catalogue::topics().filter_map(|setting| {
                 let default = setting.row.defaults_from.first()?;
                 Some((setting.row.name, self.chain(default)))
             });
             with_default.collect()
         });
-        of_topics.get(setting).map_or(&[], Vec::as_slice)
+        topic_defaults.get(setting).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the static and built-in values.
@@ -115,7 +116,7 @@ impl Layers {
         let row = catalogue::broker(name).map(|setting| setting.row);
         // With named listeners, the keys describe only the first one.
         let is_list = matches!(name, "listeners" | "advertised.listeners");
-        if let Some(list) = self.settings_of_kafka.get(name).filter(|_| is_list) {
+        if let Some(list) = self.kafka_settings.get(name).filter(|_| is_list) {
             return vec![Layer::new(name, list, ConfigSource::StaticBroker)];
         }
         if let Some(entry) = self.configured.iter().find(|entry| entry.name == name) {
@@ -139,13 +140,13 @@ impl Layers {
             Some((key, unit)) => {
                 let supported = self.static_layers(key).into_iter();
                 let equivalent = supported.filter_map(|layer| {
-                    let value = translated(name, &layer.value, unit)?;
+                    let value = to_kafka_value(name, &layer.value, unit)?;
                     Some(Layer::new(name, &value, layer.source))
                 });
                 equivalent.take(1).collect()
             }
             None => {
-                let configured = self.settings_of_kafka.get(name).into_iter();
+                let configured = self.kafka_settings.get(name).into_iter();
                 let configured =
                     configured.map(|value| Layer::new(name, value, ConfigSource::StaticBroker));
                 let default = row.default.into_iter();
@@ -178,7 +179,7 @@ impl Layers {
 }
 
 /// Converts the value of a Millrace key to the format of the equivalent Kafka setting, if possible.
-fn translated(name: &str, value: &str, unit: Unit) -> Option<String> {
+fn to_kafka_value(name: &str, value: &str, unit: Unit) -> Option<String> {
     match unit {
         Unit::Same if name == "listeners" => match value {
             "none" => Some(String::new()),
@@ -202,7 +203,7 @@ mod tests {
 
     #[test]
     fn values_use_the_unit_of_the_requested_name() {
-        let translate = |name, value, unit| translated(name, value, unit);
+        let translate = |name, value, unit| to_kafka_value(name, value, unit);
         let hours = translate("log.retention.hours", "604800000", Unit::Hours);
         assert_eq!(hours.as_deref(), Some("168"));
         assert_eq!(translate("log.retention.hours", "5", Unit::Hours), None);

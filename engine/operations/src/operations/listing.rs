@@ -42,7 +42,7 @@ pub struct Page {
     /// Whether more follow.
     pub has_more: bool,
     /// Similar names, if nothing matches.
-    pub near: Vec<Arc<str>>,
+    pub suggestions: Vec<Arc<str>>,
 }
 
 /// Lists matching topics that the caller may describe.
@@ -92,7 +92,7 @@ pub async fn list(shard: &Shard, caller: &Caller<'_>, requested: TopicFilter<'_>
         total,
         has_more: from + topics.len() < total,
         topics,
-        near: suggestions,
+        suggestions,
     }
 }
 
@@ -104,11 +104,11 @@ async fn suggest(
 ) -> Vec<Arc<str>> {
     let mut candidates = BTreeSet::new();
     for topic in cluster.topics() {
-        let changes = prefix_distance(term, &topic.name.to_ascii_lowercase());
-        if changes <= MAX_EDIT_DISTANCE.min(term.len() / 2)
+        let distance = prefix_distance(term, &topic.name.to_ascii_lowercase());
+        if distance <= MAX_EDIT_DISTANCE.min(term.len() / 2)
             && caller.can(Operation::Describe, Resource::topic(&topic.name))
         {
-            candidates.insert((changes, Arc::clone(&topic.name)));
+            candidates.insert((distance, Arc::clone(&topic.name)));
             if candidates.len() > MAX_SUGGESTIONS {
                 candidates.pop_last();
             }

@@ -104,7 +104,7 @@ impl Service for Logins {
         self.metadata_changed.notify();
     }
 
-    fn configured(&self, _: &Rc<Shard>) {
+    fn config_reloaded(&self, _: &Rc<Shard>) {
         self.mapping.take();
         self.delegation.take();
     }
@@ -173,14 +173,14 @@ impl Logins {
     /// # Errors
     /// The proof is wrong, or too many checks are waiting.
     #[boxed]
-    pub async fn check_jaas(&self, check: JaasCheck) -> Result<BoundUser, NoLogin> {
+    pub async fn check_jaas(&self, check: JaasCheck) -> Result<BoundUser, LoginError> {
         let _permit = self.checks.acquire(1).await.map_err(io::Error::other)?;
         Ok(blocking(move || check.run()).await?)
     }
 
     /// Sets the token verifier. `None` disables token logins.
-    pub fn set_token_verifier(&self, issuer: Option<Arc<TokenVerifier>>) {
-        self.tokens.replace(issuer);
+    pub fn set_token_verifier(&self, verifier: Option<Arc<TokenVerifier>>) {
+        self.tokens.replace(verifier);
         self.keys_changed.notify();
     }
 
@@ -198,7 +198,11 @@ impl Logins {
     ///
     /// # Errors
     /// The token is invalid, or the issuer's keys are not loaded yet.
-    pub fn log_in_by_token(&self, shard: &Shard, token: &str) -> Result<(Principal, u64), NoLogin> {
+    pub fn log_in_by_token(
+        &self,
+        shard: &Shard,
+        token: &str,
+    ) -> Result<(Principal, u64), LoginError> {
         let tokens = self.tokens.borrow();
         let Some(verifier) = tokens.as_deref() else {
             return Err(match shard.access().setup().has_issuer {
@@ -260,10 +264,10 @@ impl Logins {
         shard: &Shard,
         user: &str,
         password: &Secret,
-    ) -> Result<Principal, NoLogin> {
+    ) -> Result<Principal, LoginError> {
         // The time is irrelevant: this login lasts for one request only.
         let now = Now {
-            steady_ms: 0,
+            monotonic_ms: 0,
             unix_ms: 0,
         };
         let mut session = Session::new();
@@ -284,7 +288,7 @@ impl Logins {
         };
         match (response.failure, session.principal()) {
             (None, Some(user)) if response.code == ErrorCode::None => Ok(user.clone()),
-            (failure, _) => Err(NoLogin::Rejected(
+            (failure, _) => Err(LoginError::Rejected(
                 failure.unwrap_or(LoginFailure::UnknownUser),
             )),
         }
@@ -302,7 +306,7 @@ impl Logins {
 
 /// The reason for a failed login.
 #[derive(Debug, thiserror::Error)]
-pub enum NoLogin {
+pub enum LoginError {
     /// The credentials were rejected. The reason is for the log, not for the client.
     #[error(transparent)]
     Rejected(#[from] LoginFailure),
@@ -316,16 +320,20 @@ pub enum NoLogin {
 /// # Errors
 /// The system cannot provide random bytes.
 pub fn nonce() -> io::Result<[u8; NONCE_LEN]> {
-    let drawn = [random_bits()?, random_bits()?].concat();
+    let random_bytes = [random_bits()?, random_bits()?].concat();
     let mut nonce = [0; NONCE_LEN];
-    nonce.copy_from_slice(&drawn[..NONCE_LEN]);
+    nonce.copy_from_slice(&random_bytes[..NONCE_LEN]);
     Ok(nonce)
 }
 
 /// Returns the SASL mechanisms that a listener offers. `is_private` is whether the connection is
 /// encrypted or local. If it is not, mechanisms that send a secret are offered only where a named
 /// listener enables them explicitly.
-pub fn offered(listener: &KafkaListener, has_issuer: bool, is_private: bool) -> Vec<Mechanism> {
+pub fn offered_mechanisms(
+    listener: &KafkaListener,
+    has_issuer: bool,
+    is_private: bool,
+) -> Vec<Mechanism> {
     let by_token = has_issuer.then_some(Mechanism::OauthBearer);
     let mut offered = match (listener.protocol, &listener.mechanisms) {
         (ListenerProtocol::Plaintext | ListenerProtocol::Ssl, _) => return Vec::new(),
@@ -356,10 +364,10 @@ pub fn lifetime(config: &Config) -> Option<Duration> {
 
 /// Returns the lifetime of a login, or 0 if it is unlimited.
 fn lifetime_ms(config: &Config, listener: Option<&KafkaListener>) -> u64 {
-    let of_broker = || config.settings_of_kafka.get(MAX_REAUTH)?.parse().ok();
+    let broker_default = || config.settings_of_kafka.get(MAX_REAUTH)?.parse().ok();
     listener
         .and_then(|it| it.max_reauth_ms)
-        .or_else(of_broker)
+        .or_else(broker_default)
         .unwrap_or(0)
 }
 

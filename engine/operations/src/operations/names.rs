@@ -52,7 +52,7 @@ pub fn find_in<'a>(
     cluster: &'a Cluster,
     topic_ref: TopicRef<'_>,
 ) -> Result<ResolvedTopic<&'a str>, Rejection> {
-    let (topic, rejection) = match topic_ref {
+    let (topic, code) = match topic_ref {
         TopicRef::Name(name) => (
             cluster.topic_by_name(name),
             ErrorCode::UnknownTopicOrPartition,
@@ -65,7 +65,7 @@ pub fn find_in<'a>(
             name: &topic.name,
             partitions: partition_count(topic),
         }),
-        None => Err(Rejection::new(rejection, "there is no such topic")),
+        None => Err(Rejection::new(code, "there is no such topic")),
     }
 }
 
@@ -93,7 +93,7 @@ pub fn find_authorized(
 ///
 /// # Errors
 /// The caller is not authorized.
-pub fn may_use(
+pub fn authorize_topic(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
@@ -109,17 +109,17 @@ pub fn may_use(
     }
 }
 
-/// Like [`may_use`], for a log ID that a client has sent.
+/// Like [`authorize_topic`], for a log ID that a client has sent.
 ///
 /// # Errors
-/// Those of [`may_use`] and [`reject_companion`].
-pub fn may_use_log(
+/// Those of [`authorize_topic`] and [`reject_companion`].
+pub fn authorize_log(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
     log: LogId,
 ) -> Result<(), Rejection> {
-    may_use(shard, caller, operation, log.topic)?;
+    authorize_topic(shard, caller, operation, log.topic)?;
     reject_companion(log)
 }
 

@@ -16,17 +16,17 @@ const MAX_CONCURRENT_REMOTE: usize = 64;
 /// The queries for one shard, with their indexes in the full list.
 type Queries<Q> = (Vec<usize>, Vec<(LogId, Q)>);
 
-/// Runs `response` on the shard that owns a partition, which may be this one.
+/// Runs `respond` on the shard that owns a partition, which may be this one.
 pub(crate) async fn call_owner<T, F>(
     shard: &Rc<Shard>,
     log: LogId,
-    response: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
+    respond: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
 ) -> Result<T, Rejection>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, Rejection>> + 'static,
 {
-    shard.on(shard.owner(log), response).await?
+    shard.on(shard.owner(log), respond).await?
 }
 
 /// Sends each owner all its queries in one message, and returns the results in query order. An
@@ -43,15 +43,15 @@ where
 {
     let responses = RefCell::new(Vec::new());
     responses.borrow_mut().resize_with(queries.len(), || None);
-    let mut of_owner: BTreeMap<ShardId, Queries<Q>> = BTreeMap::new();
+    let mut by_owner: BTreeMap<ShardId, Queries<Q>> = BTreeMap::new();
     let mut pace = shard.pace();
     for (at, (log, query)) in queries.into_iter().enumerate() {
         pace.step().await;
-        let (positions, queries) = of_owner.entry(shard.owner(log)).or_default();
+        let (positions, queries) = by_owner.entry(shard.owner(log)).or_default();
         positions.push(at);
         queries.push((log, query));
     }
-    let calls = of_owner.into_iter().map(|(owner, (positions, queries))| {
+    let calls = by_owner.into_iter().map(|(owner, (positions, queries))| {
         let responses = &responses;
         async move {
             let results = shard.on(owner, move |owner| async move {
@@ -120,25 +120,25 @@ async fn handle_concurrently<Q, A, F: Future<Output = A>>(
 pub(crate) async fn call_owners_unless_failed<Q, A, F>(
     shard: &Rc<Shard>,
     queries: Vec<Result<(LogId, Q), Rejection>>,
-    response: impl Fn(Rc<Shard>, LogId, Q) -> F + Copy + Send + 'static,
+    respond: impl Fn(Rc<Shard>, LogId, Q) -> F + Copy + Send + 'static,
 ) -> Vec<Result<A, Rejection>>
 where
     Q: Send + 'static,
     A: Send + 'static,
     F: Future<Output = Result<A, Rejection>> + 'static,
 {
-    let mut open = Vec::new();
+    let mut valid = Vec::new();
     let mut rejected = Vec::with_capacity(queries.len());
     for query in queries {
         match query {
             Ok(query) => {
-                open.push(query);
+                valid.push(query);
                 rejected.push(None);
             }
             Err(rejection) => rejected.push(Some(rejection)),
         }
     }
-    let mut responses = call_owners(shard, open, response).await.into_iter();
+    let mut responses = call_owners(shard, valid, respond).await.into_iter();
     let results = rejected.into_iter().map(|rejection| match rejection {
         Some(rejection) => Err(rejection),
         None => responses.next().expect("there is one result per query"),

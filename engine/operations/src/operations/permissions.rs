@@ -11,7 +11,7 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::Principal;
 use millrace_security::rules::{PermissionCache, Resource, Rules, Subject, operations_of};
-use millrace_shard::audit::Denied;
+use millrace_shard::audit::DeniedOperation;
 
 use super::{Caller, CallerIdentity};
 
@@ -38,7 +38,7 @@ impl Caller<'_> {
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Rejection> {
         match self.can(operation, resource) {
             true => Ok(()),
-            false => Err(self.rejected(operation, resource)),
+            false => Err(self.deny(operation, resource)),
         }
     }
 
@@ -77,7 +77,7 @@ impl Caller<'_> {
         };
         match is_allowed {
             true => Ok(()),
-            false => Err(self.rejected(operation, Resource::topic(name))),
+            false => Err(self.deny(operation, Resource::topic(name))),
         }
     }
 
@@ -129,9 +129,9 @@ impl Caller<'_> {
         }
     }
 
-    fn rejected(&self, operation: Operation, resource: Resource<'_>) -> Rejection {
+    fn deny(&self, operation: Operation, resource: Resource<'_>) -> Rejection {
         let rejection = self.rejection(operation, resource);
-        let denied = Denied {
+        let denied = DeniedOperation {
             operation: operation.name(),
             resource: resource.kind.name(),
             name: resource.name,
@@ -146,7 +146,7 @@ impl Caller<'_> {
             explained.unwrap_or_default()
         };
         self.audit
-            .rejected(self, self.origin(), denied, &rejection.message, rule);
+            .record_denial(self, self.origin(), denied, &rejection.message, rule);
         rejection
     }
 

@@ -108,13 +108,13 @@ pub struct GroupSummary {
 /// # Errors
 /// The coordinators are not loaded yet.
 #[boxed]
-pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSummary>, Rejection> {
+pub async fn list(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSummary>, Rejection> {
     let (mut groups, _) = list_without_ends(shard, caller).await?;
     find_ends(shard, groups.iter_mut().flat_map(|it| &mut it.places)).await;
     Ok(groups)
 }
 
-/// Like [`all`], but does not open the consumed partitions. Also returns whether groups without
+/// Like [`list`], but does not open the consumed partitions. Also returns whether groups without
 /// members may lack partitions because of [`MAX_UNREAD`].
 pub(crate) async fn list_without_ends(
     shard: &Rc<Shard>,
@@ -150,10 +150,10 @@ pub async fn describe(
     caller: &Caller<'_>,
     group: &str,
 ) -> Result<GroupSummary, Rejection> {
-    let mut reading = fetch_progress(shard, caller, group).await?;
-    add_unread(shard, &mut reading, MAX_UNREAD).await;
-    find_ends(shard, reading.places.iter_mut()).await;
-    Ok(reading)
+    let mut summary = fetch_progress(shard, caller, group).await?;
+    add_unread(shard, &mut summary, MAX_UNREAD).await;
+    find_ends(shard, summary.places.iter_mut()).await;
+    Ok(summary)
 }
 
 /// Sets the offsets of an empty group. Each entry is a topic, a partition and the next offset to
@@ -209,7 +209,7 @@ pub async fn delete(
 }
 
 /// Returns a member's assigned topics and partitions.
-fn assigned(member: &DescribedMember) -> Vec<(String, Vec<u32>)> {
+fn assigned_partitions(member: &DescribedMember) -> Vec<(String, Vec<u32>)> {
     match &member.consumer {
         Some(assignment) => {
             let current = assignment.current.iter();
@@ -244,7 +244,7 @@ fn to_summary(group: DescribedGroup, partitions: Vec<PartitionProgress>) -> Grou
         client_id: member.client.id.clone(),
         host: member.client.host.trim_start_matches('/').to_owned(),
         instance_id: member.instance.clone(),
-        partitions: assigned(member).into_iter().collect(),
+        partitions: assigned_partitions(member).into_iter().collect(),
     });
     GroupSummary {
         state: group.state.name().to_owned(),
@@ -305,18 +305,18 @@ fn build_summary(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> Gr
             Some(((it.topic, it.partition), offset))
         })
         .collect();
-    let read = described.members.iter().flat_map(assigned);
-    let read = read.flat_map(|(topic, partitions)| {
+    let assignments = described.members.iter().flat_map(assigned_partitions);
+    let assignments = assignments.flat_map(|(topic, partitions)| {
         let partitions = partitions.into_iter();
         partitions.map(move |partition| (topic.clone(), partition))
     });
-    let places: BTreeSet<(String, u32)> = committed.keys().cloned().chain(read).collect();
-    let places = places.into_iter().map(|progress| {
-        let committed = committed.get(&progress).copied();
-        PartitionProgress::new(progress.0, progress.1, committed)
+    let entries: BTreeSet<(String, u32)> = committed.keys().cloned().chain(assignments).collect();
+    let entries = entries.into_iter().map(|key| {
+        let committed = committed.get(&key).copied();
+        PartitionProgress::new(key.0, key.1, committed)
     });
-    let places = places.collect();
-    to_summary(described, places)
+    let entries = entries.collect();
+    to_summary(described, entries)
 }
 
 /// Adds up to `budget` partitions without a committed offset to a group that has no assignment to name
@@ -421,9 +421,11 @@ async fn time_at(
     if partition.is_remote(offset) {
         return partition.remote().time_at(offset, deadline).await;
     }
-    let mut reading = pin!(log.read(offset, 0, partition.high_watermark()));
-    let read = match poll_once(reading.as_mut()).await {
-        None if reads.fetch_add(1, Ordering::Relaxed) < MAX_DEVICE_READS => Some(reading.await),
+    let mut pending_read = pin!(log.read(offset, 0, partition.high_watermark()));
+    let read = match poll_once(pending_read.as_mut()).await {
+        None if reads.fetch_add(1, Ordering::Relaxed) < MAX_DEVICE_READS => {
+            Some(pending_read.await)
+        }
         in_memory => in_memory,
     };
     if let Some(Ok(runs)) = read {

@@ -79,7 +79,7 @@ pub fn overrides(
     group: &str,
 ) -> Result<BTreeMap<String, String>, Rejection> {
     caller.authorize(Operation::DescribeConfigs, Resource::group(group))?;
-    Ok(settings(shard, group).own())
+    Ok(settings(shard, group).overrides())
 }
 
 /// Sets a group's start offsets in partitions of a topic.

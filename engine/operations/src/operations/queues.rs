@@ -54,6 +54,6 @@ pub async fn acknowledge(
 }
 
 fn admit(shard: &Shard, caller: &Caller<'_>, log: LogId) -> Result<(), Rejection> {
-    names::may_use_log(shard, caller, Operation::Read, log)?;
+    names::authorize_log(shard, caller, Operation::Read, log)?;
     shard.metadata().leading_epoch(log).map(drop)
 }

@@ -50,7 +50,7 @@ impl ReadSource {
     pub fn check(self, shard: &Shard, log: LogId) -> Result<(), Rejection> {
         match self {
             Self::Leader => shard.metadata().leading_epoch(log).map(drop),
-            Self::InSync => shard.metadata().in_sync(log),
+            Self::InSync => shard.metadata().check_in_sync(log),
         }
     }
 

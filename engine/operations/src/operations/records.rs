@@ -222,7 +222,7 @@ pub(super) fn authorize_queries<Q>(
 ) -> Queries<Q> {
     let query = |query: Result<(LogId, Q), Rejection>| {
         let (log, query) = query?;
-        names::may_use_log(shard, caller, operation, log)?;
+        names::authorize_log(shard, caller, operation, log)?;
         Ok((log, query))
     };
     queries.into_iter().map(query).collect()
@@ -246,7 +246,7 @@ pub fn admit_producer(
     caller: &Caller<'_>,
     log: LogId,
 ) -> Result<ProduceSettings, Rejection> {
-    names::may_use_log(shard, caller, Operation::Write, log)?;
+    names::authorize_log(shard, caller, Operation::Write, log)?;
     let settings = shard.metadata().settings_for_producers(log)?;
     Ok(ProduceSettings {
         log: match settings.delays() {
@@ -307,7 +307,7 @@ pub async fn describe(
     caller: &Caller<'_>,
     log: LogId,
 ) -> Result<PartitionStatus, Rejection> {
-    names::may_use_log(shard, caller, Operation::Describe, log)?;
+    names::authorize_log(shard, caller, Operation::Describe, log)?;
     let describe = move |shard: Rc<Shard>| async move {
         let partition = shard.partition(log).await?;
         refresh_offsets(&partition).await?;

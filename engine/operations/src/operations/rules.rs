@@ -57,8 +57,8 @@ pub async fn replace(
     caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     let no_matches = vec![Vec::new(); remove.len()];
     if add.is_empty() {
-        let has_any = shard.metadata().cluster().feature_level() >= ACCESS_CONTROL;
-        if remove.is_empty() || !has_any {
+        let supports_acls = shard.metadata().cluster().feature_level() >= ACCESS_CONTROL;
+        if remove.is_empty() || !supports_acls {
             return Ok(no_matches);
         }
         check_remaining(shard, &remove)?;
@@ -77,11 +77,11 @@ pub async fn replace(
             return Err(Rejection::new(ErrorCode::UnknownServerError, message));
         }
     };
-    for rule in added {
-        caller.audit_change(ADDED, Operation::Create, "rule", rule);
+    for acl in added {
+        caller.audit_change(ADDED, Operation::Create, "rule", acl);
     }
-    for rule in removed.iter().flatten() {
-        caller.audit_change("ACL removed", Operation::Delete, "rule", format_acl(rule));
+    for acl in removed.iter().flatten() {
+        caller.audit_change("ACL removed", Operation::Delete, "rule", format_acl(acl));
     }
     if !was_overridden && overrides_allow_everyone(shard) {
         millrace_log::warn!("{ALLOW_EVERYONE_IS_OVERRIDDEN}");

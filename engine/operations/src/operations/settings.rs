@@ -60,7 +60,7 @@ impl<'a> Resource<'a> {
     }
 
     /// Returns the settings that were set explicitly.
-    pub fn own(&self) -> BTreeMap<String, String> {
+    pub fn overrides(&self) -> BTreeMap<String, String> {
         let cluster = self.shard.metadata().cluster();
         let settings: &[Override] = match &self.subject {
             Subject::Topic(name) => {
@@ -98,11 +98,11 @@ impl<'a> Resource<'a> {
                     let nearest = chain.take(1).next()?;
                     Some((nearest.name, nearest.value))
                 };
-                let mut in_force: BTreeMap<_, _> = lists.filter_map(value).collect();
-                in_force.extend(self.own());
-                in_force
+                let mut effective: BTreeMap<_, _> = lists.filter_map(value).collect();
+                effective.extend(self.overrides());
+                effective
             }
-            Subject::Named(_) => self.own(),
+            Subject::Named(_) => self.overrides(),
         }
     }
 
@@ -159,7 +159,7 @@ impl<'a> Resource<'a> {
                 request
             }
             Subject::Named(owner) => {
-                let changes = self.validated(caller, owner, changes)?;
+                let changes = self.validate_changes(caller, owner, changes)?;
                 if changes.is_empty() {
                     return Ok(());
                 }
@@ -198,7 +198,7 @@ impl<'a> Resource<'a> {
     }
 
     /// Validates the changes and returns them with canonical values.
-    fn validated(
+    fn validate_changes(
         &self,
         caller: &Caller<'_>,
         owner: &NamedOwner,
@@ -208,7 +208,7 @@ impl<'a> Resource<'a> {
             NamedKind::Broker | NamedKind::ClientMetrics => ErrorCode::InvalidRequest,
             NamedKind::Group => ErrorCode::InvalidConfig,
         };
-        let overrides = self.own();
+        let overrides = self.overrides();
         let changes = changes.into_iter();
         let validated = changes.map(|(name, value)| {
             let Some(setting) = self.find_setting(&name) else {
@@ -253,9 +253,9 @@ impl<'a> Resource<'a> {
         let layers = Layers::of(self.shard);
         let broker = |name: &str| -> Option<u64> { layers.chain(name).first()?.value.parse().ok() };
         let reject = |message| Err(Rejection::new(ErrorCode::InvalidConfig, message));
-        for (name, set) in changes {
-            let set: Option<u64> = set.as_ref().and_then(|value| value.parse().ok());
-            let (Some((kind, suffix)), Some(set)) = (name.split_once('.'), set) else {
+        for (name, number) in changes {
+            let number: Option<u64> = number.as_ref().and_then(|value| value.parse().ok());
+            let (Some((kind, suffix)), Some(number)) = (name.split_once('.'), number) else {
                 continue;
             };
             let broker_value = broker(&format!("group.{kind}.{suffix}"));
@@ -264,18 +264,18 @@ impl<'a> Resource<'a> {
             // The broker's default may be outside its own limits, so widen them to include it.
             let from = broker(&min).map(|from| from.min(broker_value.unwrap_or(from)));
             let to = broker(&max).map(|to| to.max(broker_value.unwrap_or(to)));
-            if let Some(from) = from.filter(|from| set < *from) {
-                return reject(format!("{name}={set}: must be at least {from} ({min})"));
+            if let Some(from) = from.filter(|from| number < *from) {
+                return reject(format!("{name}={number}: must be at least {from} ({min})"));
             }
-            if let Some(to) = to.filter(|to| set > *to) {
-                return reject(format!("{name}={set}: must be at most {to} ({max})"));
+            if let Some(to) = to.filter(|to| number > *to) {
+                return reject(format!("{name}={number}: must be at most {to} ({max})"));
             }
         }
         for kind in ["consumer", "share", "streams"] {
             let time = |suffix: &str| {
-                let set = overrides.get(&format!("{kind}.{suffix}"));
-                let set: Option<u64> = set.and_then(|value| value.parse().ok());
-                set.or_else(|| broker(&format!("group.{kind}.{suffix}")))
+                let number = overrides.get(&format!("{kind}.{suffix}"));
+                let number: Option<u64> = number.and_then(|value| value.parse().ok());
+                number.or_else(|| broker(&format!("group.{kind}.{suffix}")))
             };
             let times = (time("session.timeout.ms"), time("heartbeat.interval.ms"));
             let is_changed = changes.iter().any(|(name, _)| name.starts_with(kind));
@@ -327,19 +327,19 @@ impl fmt::Display for Subject {
 fn validate_value(setting: Setting, owner: &NamedOwner, value: &str) -> Result<String, String> {
     let row = setting.row;
     if owner.kind == NamedKind::Broker {
-        let is_of_all = owner.name.is_empty();
-        match row.change {
+        let is_cluster_wide = owner.name.is_empty();
+        match row.update_mode {
             _ if row.alias_of.is_some() => {
                 return Err("it is read from the configuration when the broker starts".to_owned());
             }
-            catalogue::Change::ReadOnly => {
+            catalogue::DynamicUpdateMode::ReadOnly => {
                 return Err("it cannot be changed while the broker runs: change the configuration, and reload or restart it".to_owned());
             }
-            catalogue::Change::PerBroker if is_of_all => {
+            catalogue::DynamicUpdateMode::PerBroker if is_cluster_wide => {
                 return Err("it can only be set per broker, not for all brokers".to_owned());
             }
-            catalogue::Change::ClusterWide
-                if !is_of_all && CLUSTER_SETTINGS.contains(&row.name) =>
+            catalogue::DynamicUpdateMode::ClusterWide
+                if !is_cluster_wide && CLUSTER_SETTINGS.contains(&row.name) =>
             {
                 return Err(
                     "it affects leader election, so it must be set for all brokers, not for one"

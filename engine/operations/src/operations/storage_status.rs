@@ -38,7 +38,7 @@ pub(super) async fn describe(
     shard: &Rc<Shard>,
     may_describe: &dyn Fn(&str) -> bool,
 ) -> Result<StorageDocument, Rejection> {
-    let mut parts = shard.on_all(of_shard).await.into_iter();
+    let mut parts = shard.on_all(collect_local).await.into_iter();
     let mut merged = parts.next().expect("a broker has a shard")?;
     for part in parts {
         merge(&mut merged, part?);
@@ -51,7 +51,7 @@ pub(super) async fn describe(
 }
 
 /// The part of shard 0 includes the broker-wide state.
-async fn of_shard(shard: Rc<Shard>) -> StorageDocument {
+async fn collect_local(shard: Rc<Shard>) -> StorageDocument {
     let mut part = StorageDocument {
         broker: shard.broker().0,
         directories: vec![DirectoryEntry::default(); shard.directories().all().len()],
@@ -205,21 +205,21 @@ fn add_reads(part: &mut StorageDocument, shard: &Shard) {
 }
 
 fn merge(merged: &mut StorageDocument, part: StorageDocument) {
-    for (sum, directory) in merged.directories.iter_mut().zip(part.directories) {
-        sum.replicas += directory.replicas;
-        sum.log_bytes += directory.log_bytes;
+    for (sum, other) in merged.directories.iter_mut().zip(part.directories) {
+        sum.replicas += other.replicas;
+        sum.log_bytes += other.log_bytes;
     }
-    let (sum, directory) = (&mut merged.tiering, part.tiering);
-    sum.remote_bytes += directory.remote_bytes;
-    sum.backlog_bytes += directory.backlog_bytes;
-    sum.backlog_age_ms = sum.backlog_age_ms.max(directory.backlog_age_ms);
-    sum.stalled_partitions += directory.stalled_partitions;
-    sum.refusing_partitions += directory.refusing_partitions;
-    sum.unreadable_partitions += directory.unreadable_partitions;
-    sum.read_failure = sum.read_failure.take().or(directory.read_failure);
-    sum.cache_bytes += directory.cache_bytes;
-    sum.cache_hits += directory.cache_hits;
-    sum.cache_misses += directory.cache_misses;
+    let (sum, other) = (&mut merged.tiering, part.tiering);
+    sum.remote_bytes += other.remote_bytes;
+    sum.backlog_bytes += other.backlog_bytes;
+    sum.backlog_age_ms = sum.backlog_age_ms.max(other.backlog_age_ms);
+    sum.stalled_partitions += other.stalled_partitions;
+    sum.refusing_partitions += other.refusing_partitions;
+    sum.unreadable_partitions += other.unreadable_partitions;
+    sum.read_failure = sum.read_failure.take().or(other.read_failure);
+    sum.cache_bytes += other.cache_bytes;
+    sum.cache_hits += other.cache_hits;
+    sum.cache_misses += other.cache_misses;
     merged.moving += part.moving;
     merged.moves.extend(part.moves);
     merged.backlogs.extend(part.backlogs);

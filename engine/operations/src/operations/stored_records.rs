@@ -127,7 +127,7 @@ pub(crate) async fn read(
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::Leader.replica(&shard, log).await?;
         refresh_offsets(&partition).await?;
-        let reading = async move {
+        let task = async move {
             let (from, end) = (
                 Offset(from).max(partition.log_start()),
                 partition.high_watermark(),
@@ -160,7 +160,7 @@ pub(crate) async fn read(
                 .await
                 .map_err(|error| unreadable(&error))
         };
-        shard.spawn_catch_up(reading).await
+        shard.spawn_catch_up(task).await
     };
     call_owner(shard, log, read).await
 }

@@ -22,12 +22,12 @@ pub(crate) fn check<'a>(
     names: impl Iterator<Item = &'a String>,
     after: &TopicSettings,
 ) -> Result<Option<(String, String)>, Rejection> {
-    let mut requests = false;
+    let mut requests_tiering = false;
     for name in names {
         if TopicSettings::is_internal(name) {
             return Err(invalid(format!("{name}: there is no such setting")));
         }
-        requests |= name == TIERING_ENABLE && after.remote_storage_requested;
+        requests_tiering |= name == TIERING_ENABLE && after.remote_storage_requested;
     }
     let cluster = shard.metadata().cluster();
     let before = cluster
@@ -47,7 +47,7 @@ pub(crate) fn check<'a>(
              remote.storage.enable=false,remote.log.delete.on.disable=true{warning}"
         )));
     }
-    let should_activate = requests
+    let should_activate = requests_tiering
         && match blocker(shard, topic, after) {
             None => true,
             // Tools that apply all of a topic's settings repeat a value from an earlier release.

@@ -39,12 +39,13 @@ pub async fn find_offsets(
         .map(|(previous, next)| next.0 - previous.0)
         .min()
         .unwrap_or(0);
-    let may_read = |log: &LogId| names::may_use(shard, caller, Operation::Read, log.topic).is_ok();
+    let may_read =
+        |log: &LogId| names::authorize_topic(shard, caller, Operation::Read, log.topic).is_ok();
     let logs = logs.into_iter().filter(may_read);
     let queries = logs.map(|log| (log, times.clone())).collect();
     let find = move |shard: Rc<Shard>, log, times: Vec<Timestamp>| async move {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
-        let finding = async move {
+        let lookup = async move {
             let deadline = millrace_runtime::now() + REMOTE_WAIT;
             let mut offsets = within_deadline(
                 &partition,
@@ -59,7 +60,7 @@ pub async fn find_offsets(
             }
             Ok(offsets)
         };
-        shard.spawn_catch_up(finding).await
+        shard.spawn_catch_up(lookup).await
     };
     let offsets = call_owners(shard, queries, find).await;
     offsets.into_iter().flatten().collect()

@@ -12,7 +12,7 @@ use millrace_replication::cluster::{
     PatternType, Permission, ResourceType, ScramMechanism, UserCredential,
 };
 use millrace_security::Principal;
-use millrace_security::enforcement::{LastUser, NewUser};
+use millrace_security::enforcement::{LastUserReason, NewUserPolicy};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
@@ -20,7 +20,7 @@ use super::{Caller, Intent, change};
 
 /// The public parameters of a user's credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Login {
+pub struct CredentialParameters {
     pub mechanism: ScramMechanism,
     /// The SCRAM iteration count.
     pub iterations: u32,
@@ -30,15 +30,19 @@ pub struct Login {
 ///
 /// # Errors
 /// The caller is not authorized.
-pub fn logins(shard: &Shard, caller: &Caller<'_>, user: &str) -> Result<Vec<Login>, Rejection> {
+pub fn credential_parameters(
+    shard: &Shard,
+    caller: &Caller<'_>,
+    user: &str,
+) -> Result<Vec<CredentialParameters>, Rejection> {
     caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let credentials = cluster.credentials(user).iter();
-    let login = |stored: &UserCredential| Login {
+    let parameters = |stored: &UserCredential| CredentialParameters {
         mechanism: stored.mechanism,
         iterations: stored.credential.iterations,
     };
-    Ok(credentials.map(login).collect())
+    Ok(credentials.map(parameters).collect())
 }
 
 /// Returns the names of all users.
@@ -112,7 +116,7 @@ pub async fn change_password(
     name: &str,
     passwords: Result<Vec<CredentialChange>, Rejection>,
 ) -> Result<(), Rejection> {
-    existing(shard, caller, name)?;
+    existing_mechanisms(shard, caller, name)?;
     alter(shard, caller, name, passwords?).await
 }
 
@@ -122,7 +126,7 @@ pub async fn change_password(
 /// The user does not exist or is the last one.
 #[boxed]
 pub async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<(), Rejection> {
-    let mechanisms = existing(shard, caller, name)?;
+    let mechanisms = existing_mechanisms(shard, caller, name)?;
     let deletions = mechanisms.into_iter().map(|mechanism| CredentialChange {
         mechanism,
         credential: None,
@@ -131,7 +135,7 @@ pub async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<()
 }
 
 /// Authorizes a change and returns the mechanisms of an existing user.
-fn existing(
+fn existing_mechanisms(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
@@ -238,9 +242,9 @@ fn needs_acls(shard: &Shard, name: &str, role: Role) -> Result<bool, Rejection> 
         _ if is_super_user(shard, name) => Ok(false),
         // Where ACLs cannot be created, every user has full access.
         (Role::Administrator, _) => Ok(setup.accepts_acls()),
-        (Role::Ordinary, NewUser::Ordinary) => Ok(false),
-        (Role::Ordinary, NewUser::GetsAllPermissions) => Ok(true),
-        (Role::Ordinary, NewUser::MustBeSuperUser) => Err(Rejection::new(
+        (Role::Ordinary, NewUserPolicy::Ordinary) => Ok(false),
+        (Role::Ordinary, NewUserPolicy::GetsAllPermissions) => Ok(true),
+        (Role::Ordinary, NewUserPolicy::MustBeSuperUser) => Err(Rejection::new(
             ErrorCode::InvalidRequest,
             format!(
                 "clients must authenticate once the first user exists, so it must be in super.users; `{name}` is not"
@@ -267,12 +271,14 @@ fn check_deletions(
     }
 }
 
-fn last_user_error(name: &str, reason: LastUser) -> Rejection {
+fn last_user_error(name: &str, reason: LastUserReason) -> Rejection {
     let consequence = match reason {
-        LastUser::KeepsClusterClosed => {
+        LastUserReason::KeepsClusterClosed => {
             "deleting it gives all clients full access; set security = open to allow this"
         }
-        LastUser::IsOnlyLogin => "no client could log in without it; create another user first",
+        LastUserReason::IsOnlyLogin => {
+            "no client could log in without it; create another user first"
+        }
     };
     let message = format!("`{name}` is the last user, and {consequence}");
     Rejection::new(ErrorCode::InvalidRequest, message)
@@ -287,7 +293,7 @@ fn all_permissions(shard: &Shard, name: &str) -> Vec<Acl> {
         (ResourceType::Group, "*"),
         (ResourceType::TransactionalId, "*"),
     ];
-    let rule = |(resource, name): (ResourceType, &str)| Acl {
+    let acl = |(resource, name): (ResourceType, &str)| Acl {
         resource,
         name: name.to_owned(),
         pattern: PatternType::Literal,
@@ -299,7 +305,7 @@ fn all_permissions(shard: &Shard, name: &str) -> Vec<Acl> {
     // Older clients do not know this resource type, so it appears only where it has an effect.
     let has_tokens = shard.config().delegation_key.is_some();
     let users = has_tokens.then_some((ResourceType::User, "*"));
-    kinds.into_iter().chain(users).map(rule).collect()
+    kinds.into_iter().chain(users).map(acl).collect()
 }
 
 /// Raises the feature level to enable users and ACLs, which earlier broker versions do not support.
@@ -312,8 +318,8 @@ pub(super) async fn enable_access_control(shard: &Shard) -> Result<(), Rejection
         if cluster.feature_level() >= ACCESS_CONTROL {
             return Ok(());
         }
-        let is_known = cluster.check_feature_level(ACCESS_CONTROL);
-        is_known.map_err(|rejection| {
+        let level_check = cluster.check_feature_level(ACCESS_CONTROL);
+        level_check.map_err(|rejection| {
             let message = format!(
                 "users and access rules need feature level {ACCESS_CONTROL}, and {}",
                 rejection.message

@@ -130,7 +130,7 @@ pub(crate) async fn collect(
             }
             None
         };
-        let Some(mut memory) = time_slice.awaiting(or(reserved, stopped)).await else {
+        let Some(mut memory) = time_slice.wait_for(or(reserved, stopped)).await else {
             break;
         };
         let share = budget.limit().saturating_sub(budget.used()) / MAX_CONCURRENT_RESPONSES;
@@ -241,7 +241,7 @@ impl Drop for Delivery {
         self.consumer
             .dispatch(&self.shard, logs, move |shard, queue, consumer| {
                 queue.update(shard, &consumer.group, |it, _| {
-                    it.give_back(&consumer.holder, fetch)
+                    it.undo_acquisitions(&consumer.holder, fetch)
                 });
             });
     }

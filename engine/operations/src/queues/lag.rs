@@ -66,7 +66,7 @@ impl Backlog {
         counts
     }
 
-    async fn current_scan(&self) {
+    async fn wait_for_scan(&self) {
         if self.is_scanning.get() {
             self.scan_ended.notified().await;
         }
@@ -77,16 +77,16 @@ impl Backlog {
 pub(super) async fn scan_briefly(shard: &Shard, queue: &Rc<Queue>, group: &Rc<Group>) {
     let scanned = async {
         // A scan in progress may not include the latest records.
-        group.backlog.current_scan().await;
+        group.backlog.wait_for_scan().await;
         start_scan(shard, queue, group);
-        group.backlog.current_scan().await;
+        group.backlog.wait_for_scan().await;
     };
     or(scanned, sleep(SCAN_WAIT)).await;
 }
 
 /// Starts a scan, unless one is in progress or there is no backlog.
 pub(super) fn start_scan(shard: &Shard, queue: &Rc<Queue>, group: &Rc<Group>) {
-    if unread(shard, queue, group).is_none() || group.backlog.is_scanning.replace(true) {
+    if unread_range(shard, queue, group).is_none() || group.backlog.is_scanning.replace(true) {
         return;
     }
     let (queue, group) = (Rc::clone(queue), Rc::clone(group));
@@ -101,7 +101,7 @@ pub(super) fn start_scan(shard: &Shard, queue: &Rc<Queue>, group: &Rc<Group>) {
     }));
 }
 
-fn unread(shard: &Shard, queue: &Queue, group: &Group) -> Option<Range<Offset>> {
+fn unread_range(shard: &Shard, queue: &Queue, group: &Group) -> Option<Range<Offset>> {
     let start = queue.apply(shard, group, |it, _| it.first_unread())?;
     queue.finish_update(shard, group);
     Some(start..queue.readable_end(shard, group)).filter(|it| !it.is_empty())
@@ -109,7 +109,7 @@ fn unread(shard: &Shard, queue: &Queue, group: &Group) -> Option<Range<Offset>> 
 
 async fn scan(shard: &Shard, queue: &Queue, group: &Group) {
     // The range is fixed, so that the scan ends even while producers and consumers advance.
-    let Some(backlog) = unread(shard, queue, group) else {
+    let Some(backlog) = unread_range(shard, queue, group) else {
         return;
     };
     let (partition, settings) = (queue.partition(), group.settings(shard));

@@ -22,7 +22,7 @@ use super::batches::Batch;
 use super::dead_letters::TIMEOUT;
 use super::letter::source_offsets;
 use super::with_timeout;
-use crate::log_io::{all_committed, append, read_frame};
+use crate::log_io::{append, read_frame, wait_until_committed};
 
 /// The fault point between the commit of a batch of letters and the response.
 pub const LETTERS_COMMITTED: &str = "dead letters committed";
@@ -118,7 +118,7 @@ async fn last_letters(
     };
     let unavailable = |code| Rejection::new(code, "the previous dead letters cannot be read");
     let (base, next) = position();
-    all_committed(partition).await?;
+    wait_until_committed(partition).await?;
     if position() != (base, next) {
         return Err(unavailable(ErrorCode::OffsetNotAvailable));
     }

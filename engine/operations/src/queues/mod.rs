@@ -64,7 +64,7 @@ use session::Consumers;
 pub use session::ShareSession;
 
 /// The first and the longest pause before a failed load or write is repeated.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Marks the batches of a redrive. A producer that reaches this epoch only has its batches divided
@@ -89,7 +89,7 @@ pub struct Queues {
 /// One partition during one leader epoch.
 struct Slot {
     epoch: LeaderEpoch,
-    created: Timestamp,
+    created_at: Timestamp,
     /// `None` during the first load.
     queue: RefCell<Option<Result<Rc<Queue>, Rejection>>>,
     /// The consumers that wait for the first load.
@@ -132,7 +132,7 @@ impl Service for Queues {
             )
         };
         if changes.iter().any(is_relevant) {
-            self.configured(shard);
+            self.config_reloaded(shard);
         }
     }
 
@@ -145,7 +145,7 @@ impl Service for Queues {
         }
     }
 
-    fn configured(&self, _: &Rc<Shard>) {
+    fn config_reloaded(&self, _: &Rc<Shard>) {
         self.all_loaded()
             .iter()
             .for_each(|queue| queue.reconfigure());
@@ -153,7 +153,7 @@ impl Service for Queues {
 
     fn compacted(&self, log: LogId) {
         for group in self.loaded(log).iter().flat_map(|queue| queue.groups()) {
-            group.backlog.counts.borrow_mut().compacted();
+            group.backlog.counts.borrow_mut().mark_outdated();
         }
     }
 
@@ -167,7 +167,7 @@ impl Service for Queues {
                 Ok(queue) => queue.blocker()?,
                 Err(rejection) if rejection.code == ErrorCode::NotLeaderOrFollower => return None,
                 Err(rejection) => (
-                    slot.created,
+                    slot.created_at,
                     format!("its share groups cannot be loaded: {rejection}"),
                 ),
             };
@@ -218,7 +218,7 @@ impl Queues {
         }
         let slot = Rc::new(Slot {
             epoch,
-            created: clock::timestamp(),
+            created_at: clock::timestamp(),
             queue: RefCell::default(),
             early_consumers: RefCell::default(),
             changed: Notify::default(),
@@ -317,7 +317,7 @@ impl Backoff {
     }
 
     async fn pause(&mut self) {
-        self.0 = (self.0 * 2).clamp(FIRST_PAUSE, MAX_BACKOFF);
+        self.0 = (self.0 * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF);
         sleep(self.0).await;
     }
 }

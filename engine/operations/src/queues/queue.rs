@@ -36,7 +36,7 @@ pub(super) struct Queue {
     epoch: LeaderEpoch,
     pub(super) log: ShareLog,
     groups: RefCell<BTreeMap<Arc<str>, Rc<Group>>>,
-    alarm: Rc<Alarm>,
+    timer: Rc<ReviewTimer>,
     /// The log end offset at the last review.
     log_end: Cell<Offset>,
     ended: Signal<()>,
@@ -64,7 +64,7 @@ pub(super) struct Group {
 
 /// Schedules the next review of all groups.
 #[derive(Default)]
-struct Alarm {
+struct ReviewTimer {
     at: Cell<Option<Instant>>,
     rescheduled: Notify,
     is_watching: Cell<bool>,
@@ -80,7 +80,7 @@ impl Queue {
             epoch,
             log,
             groups: RefCell::default(),
-            alarm: Rc::default(),
+            timer: Rc::default(),
             ended: Signal::default(),
         });
         names.iter().for_each(|name| queue.state_changed(name));
@@ -90,7 +90,7 @@ impl Queue {
     /// Writes the state and serves the timer until one of the logs is closed.
     pub(super) async fn run(self: &Rc<Self>, shard: &Rc<Shard>) {
         let closed = async {
-            or(self.partition.ended(), self.log.companion().ended()).await;
+            or(self.partition.closed(), self.log.companion().closed()).await;
         };
         or(
             closed,
@@ -102,7 +102,7 @@ impl Queue {
     /// Fails everything that waits for this queue.
     pub(super) fn end(&self) {
         self.ended.raise(());
-        self.alarm.is_ended.set(true);
+        self.timer.is_ended.set(true);
         self.log.fail(not_leader());
         self.groups
             .take()
@@ -154,7 +154,7 @@ impl Queue {
 
     /// Schedules an immediate review of all groups.
     pub(super) fn review(&self) {
-        self.alarm.set(Duration::ZERO);
+        self.timer.set(Duration::ZERO);
     }
 
     /// Runs an operation on a group's state and carries out its consequences.
@@ -211,19 +211,19 @@ impl Queue {
         }
         let end = self.readable_end(shard, group);
         let next = self.apply(shard, group, |state, context| {
-            count(shard, state.take_activity());
+            record_activity(shard, state.take_activity());
             let since = group.full_since.get().unwrap_or(context.wall);
             group.full_since.set(state.is_full().then_some(since));
             if state.is_full() && !group.has_been_full.replace(true) {
                 millrace_log::warn!(partition = self.partition.name(), group = ?group.name, "the share group gets no new records while {MAX_RANGES} ranges of records are unfinished");
             }
             if let Some(deadline) = state.next_lock_deadline() {
-                self.alarm.set(Duration::from_millis(
+                self.timer.set(Duration::from_millis(
                     deadline.0.abs_diff(context.monotonic.0),
                 ));
             }
             if let Some(wait) = state.next_backoff_end().and_then(clock::until) {
-                self.alarm.set(wait);
+                self.timer.set(wait);
             }
             if !group.is_writing_letters.get() && state.archiving().next().is_some() {
                 self.review();
@@ -312,7 +312,7 @@ impl Queue {
     fn can_overtake(&self, shard: &Shard, group: &Group, offsets: Range<Offset>) -> bool {
         let wait = group.remaining_store_wait(offsets.start);
         if !wait.is_zero() {
-            self.alarm.set(wait);
+            self.timer.set(wait);
             return false;
         }
         let local = self.partition.local_start()..offsets.end;
@@ -323,9 +323,9 @@ impl Queue {
     }
 
     fn watch(&self) {
-        if !self.alarm.is_watching.replace(true) {
+        if !self.timer.is_watching.replace(true) {
             self.partition
-                .watch(&(Rc::clone(&self.alarm) as Rc<dyn Watcher>));
+                .watch(&(Rc::clone(&self.timer) as Rc<dyn Watcher>));
         }
         self.log_end
             .set(self.log_end.get().max(self.partition.log_end()));
@@ -346,7 +346,7 @@ impl Queue {
                 self.finish_update(shard, &group);
                 pace.step().await;
             }
-            self.alarm.expired().await;
+            self.timer.expired().await;
         }
     }
 
@@ -409,7 +409,7 @@ impl Group {
     }
 }
 
-impl Alarm {
+impl ReviewTimer {
     fn set(&self, wait: Duration) {
         let at = millrace_runtime::now() + wait;
         if self.at.get().is_none_or(|before| at < before) {
@@ -437,7 +437,7 @@ impl Alarm {
     }
 }
 
-impl Watcher for Alarm {
+impl Watcher for ReviewTimer {
     fn id(&self) -> Option<usize> {
         (!self.is_ended.get()).then(|| std::ptr::from_ref(self).addr())
     }
@@ -448,7 +448,7 @@ impl Watcher for Alarm {
     }
 }
 
-fn count(shard: &Shard, activity: Activity) {
+fn record_activity(shard: &Shard, activity: Activity) {
     if activity == Activity::default() {
         return;
     }

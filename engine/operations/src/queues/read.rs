@@ -61,7 +61,7 @@ impl Visit {
             if self.limits.is_exhausted() {
                 break;
             }
-            match self.partition(&shard, log, &mut time_slice).await {
+            match self.visit_partition(&shard, log, &mut time_slice).await {
                 Ok(records) => fetched.extend(records),
                 Err(code) => fetched.push(PartitionRecords::failed(log, code)),
             }
@@ -69,7 +69,7 @@ impl Visit {
         (self, fetched)
     }
 
-    async fn partition(
+    async fn visit_partition(
         &mut self,
         shard: &Rc<Shard>,
         log: LogId,
@@ -99,7 +99,7 @@ impl Visit {
         let result = self
             .acquire(shard, &queue, &group, &mut acquired, time_slice)
             .await;
-        self.consumer.visited(log);
+        self.consumer.record_visit(log);
         let is_exhausted = !queue.finish_update(shard, &group);
         let PartitionAcquisition {
             acquisition,
@@ -212,7 +212,7 @@ impl Visit {
                 self.limits.max_records = 0;
                 return Err(ErrorCode::OffsetNotAvailable);
             }
-            self.take(shard, queue, group, &portion, acquired);
+            self.acquire_portion(shard, queue, group, &portion, acquired);
             if acquired.acquisition.remaining() == 0 || self.limits.is_exhausted() {
                 break;
             }
@@ -225,7 +225,7 @@ impl Visit {
     }
 
     /// Acquires the available records of a read.
-    fn take(
+    fn acquire_portion(
         &mut self,
         shard: &Shard,
         queue: &Queue,

@@ -182,7 +182,7 @@ impl Consumer {
     }
 
     /// Records that a partition has handled a visit.
-    pub(super) fn visited(&self, log: LogId) {
+    pub(super) fn record_visit(&self, log: LogId) {
         self.state().woken_by.take_if(|it| *it == log);
     }
 

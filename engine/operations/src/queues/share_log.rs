@@ -21,7 +21,7 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
 use super::{Backoff, Queue, not_leader};
-use crate::log_io::{advance_log_start, all_committed, append, refresh_offsets};
+use crate::log_io::{advance_log_start, append, refresh_offsets, wait_until_committed};
 
 /// Bytes read at a time, and the size at which a batch is closed.
 const CHUNK_LEN: usize = 256 << 10;
@@ -56,7 +56,7 @@ pub(super) async fn load(
     partition.leadership().await;
     companion.leadership().await;
     refresh_offsets(&partition).await?;
-    all_committed(&companion).await?;
+    wait_until_committed(&companion).await?;
     let mut state = replay(&companion).await?;
     if partition.leading_epoch() != Some(epoch) || companion.leading_epoch() != Some(epoch) {
         return Err(not_leader());
@@ -65,7 +65,7 @@ pub(super) async fn load(
         // The log end offset is unknown until the log is repaired.
         return Err(unreadable(&partition, "it is damaged"));
     }
-    let truncated = state.lead(&LogView {
+    let truncated = state.become_leader(&LogView {
         epochs: &partition.log().leader_epochs(),
         leader_epoch: epoch,
         // A read-only partition has no epochs to compare, and never loses records.

@@ -2,7 +2,7 @@
 
 /// Percent-decodes a path segment or query component.
 #[must_use]
-pub fn decoded(text: &str) -> String {
+pub fn percent_decode(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut plain = Vec::with_capacity(bytes.len());
     let mut at = 0;
@@ -23,7 +23,7 @@ fn digit(byte: u8) -> Option<u8> {
 /// Returns the decoded segments of a path.
 #[must_use]
 pub fn segments(path: &str) -> Vec<String> {
-    path.split('/').map(decoded).collect()
+    path.split('/').map(percent_decode).collect()
 }
 
 /// The query of a request.
@@ -40,8 +40,8 @@ impl Query {
         let pairs = pairs.map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             (
-                decoded(&name.replace('+', " ")),
-                decoded(&value.replace('+', " ")),
+                percent_decode(&name.replace('+', " ")),
+                percent_decode(&value.replace('+', " ")),
             )
         });
         Self {
@@ -89,7 +89,7 @@ mod tests {
             ("%zz%4", "%zz%4"),
             ("%ff", "\u{fffd}"),
         ] {
-            assert_eq!(decoded(text), plain);
+            assert_eq!(percent_decode(text), plain);
         }
     }
 

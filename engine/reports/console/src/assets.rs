@@ -72,7 +72,7 @@ pub fn find(path: &str) -> Asset {
 impl Asset {
     /// Returns the `ETag` of the content.
     #[must_use]
-    pub fn tag(&self) -> String {
+    pub fn etag(&self) -> String {
         format!(
             "W/\"{:08x}-{:x}\"",
             crc32c::crc32c(&self.bytes),
@@ -102,11 +102,11 @@ impl Asset {
 }
 
 fn compress(bytes: &[u8]) -> Vec<u8> {
-    let mut packed = GzEncoder::new(Vec::new(), Compression::default());
-    packed
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder
         .write_all(bytes)
         .expect("writing to a vector does not fail");
-    packed.finish().expect("writing to a vector does not fail")
+    encoder.finish().expect("writing to a vector does not fail")
 }
 
 fn file(path: &str) -> Option<Asset> {
@@ -142,8 +142,8 @@ fn read_from_disk(path: &str) -> Option<Option<Asset>> {
 }
 
 fn media_type(path: &str) -> &'static str {
-    let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending);
-    match ending {
+    let extension = path.rsplit_once('.').map_or("", |(_, extension)| extension);
+    match extension {
         "html" => "text/html; charset=utf-8",
         "js" | "mjs" => "text/javascript; charset=utf-8",
         "css" => "text/css; charset=utf-8",
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     /// Size budget for the first page load. All files together may take twice as much.
-    const FIRST_PAGE: usize = 200 << 10;
+    const FIRST_PAGE_BUDGET: usize = 200 << 10;
 
     #[test]
     fn an_unknown_path_serves_the_index_page_with_its_base() {
@@ -226,9 +226,9 @@ mod tests {
             bytes: Cow::Borrowed(EMBEDDED[0].bytes),
             index: Some(0),
         };
-        let packed = page.gzip();
+        let compressed = page.gzip();
         let mut text = Vec::new();
-        flate2::read::GzDecoder::new(&*packed)
+        flate2::read::GzDecoder::new(&*compressed)
             .read_to_end(&mut text)
             .expect("the page was just compressed");
         assert_eq!(text, *page.bytes);
@@ -236,13 +236,13 @@ mod tests {
             matches!(page.gzip(), Cow::Borrowed(_)),
             "the page is compressed once"
         );
-        assert_ne!(page.tag(), find("elsewhere/x").tag());
+        assert_ne!(page.etag(), find("elsewhere/x").etag());
     }
 
     #[test]
     fn assets_are_small_and_self_contained() {
         let total_bytes: usize = EMBEDDED.iter().map(|file| file.bytes.len()).sum();
-        assert!(total_bytes <= 2 * FIRST_PAGE, "{total_bytes} bytes");
+        assert!(total_bytes <= 2 * FIRST_PAGE_BUDGET, "{total_bytes} bytes");
         for file in &EMBEDDED {
             let Ok(text) = std::str::from_utf8(file.bytes) else {
                 continue;

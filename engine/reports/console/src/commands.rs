@@ -15,7 +15,7 @@ impl Command {
     fn new(subcommand: &str, name: &str) -> Self {
         Self {
             line: format!("millctl {subcommand}"),
-            name: quoted(name),
+            name: shell_quote(name),
             is_dashed: name.starts_with('-'),
             options: String::new(),
         }
@@ -28,8 +28,8 @@ impl Command {
 
     fn flag(mut self, name: &str, value: &str) -> Self {
         // A separate value that starts with a dash would be parsed as another option.
-        let sign = if value.starts_with('-') { '=' } else { ' ' };
-        self.options += &format!(" {name}{sign}{}", quoted(value));
+        let separator = if value.starts_with('-') { '=' } else { ' ' };
+        self.options += &format!(" {name}{separator}{}", shell_quote(value));
         self
     }
 
@@ -49,7 +49,7 @@ impl Command {
 
 /// Quotes a word for the shell, if necessary.
 #[must_use]
-pub fn quoted(word: &str) -> String {
+pub fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=@%+,".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),
@@ -128,7 +128,9 @@ pub fn acl(verb: &str, rule: crate::summaries::Rule<'_>) -> Option<String> {
         (kind, name, false) => format!("{kind}:{name}"),
     };
     let command = Command::new(&format!("acl {verb}"), rule.principal);
-    let mut command = command.option(rule.operation).option(&quoted(&resource));
+    let mut command = command
+        .option(rule.operation)
+        .option(&shell_quote(&resource));
     if !rule.is_allowed {
         command = command.option("--deny");
     }
@@ -166,12 +168,15 @@ pub fn produce(
     for (name, value) in headers {
         command = command.flag("--header", &format!("{name}={}", value.as_deref()?));
     }
-    let value = quoted(value);
+    let value = shell_quote(value);
     Some(match key {
         // Neither key nor value contains a tab, so a tab can separate them.
         Some(key) => {
             let command = command.option("--key-separator \"$(printf '\\t')\"").text();
-            format!("printf '%s\\t%s\\n' {} {value} | {command}", quoted(key))
+            format!(
+                "printf '%s\\t%s\\n' {} {value} | {command}",
+                shell_quote(key)
+            )
         }
         None => format!("printf '%s\\n' {value} | {}", command.text()),
     })
@@ -226,10 +231,10 @@ mod tests {
 
     #[test]
     fn shell_quoting_round_trips() {
-        assert_eq!(quoted("retention.ms=1"), "retention.ms=1");
-        assert_eq!(quoted(""), "''");
-        assert_eq!(quoted("a b"), "'a b'");
-        assert_eq!(quoted("it's $HOME"), "'it'\\''s $HOME'");
+        assert_eq!(shell_quote("retention.ms=1"), "retention.ms=1");
+        assert_eq!(shell_quote(""), "''");
+        assert_eq!(shell_quote("a b"), "'a b'");
+        assert_eq!(shell_quote("it's $HOME"), "'it'\\''s $HOME'");
     }
 
     #[test]

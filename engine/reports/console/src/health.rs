@@ -17,7 +17,7 @@ use crate::summaries::{format_duration, pluralize};
 const LONG_TRANSACTION_MS: i64 = 30_000;
 
 /// Maximum characters shown of a transactional ID.
-const ID_LEN: usize = 100;
+const MAX_ID_LEN: usize = 100;
 
 /// The state of a cluster, as one broker sees it.
 #[derive(Clone, Debug)]
@@ -327,7 +327,7 @@ impl LongTransactions {
     pub fn finding(&self, id: Option<&str>, coverage: Coverage) -> Finding {
         let oldest = self.oldest();
         let name = match id {
-            Some(id) => format!("transaction {}", visible(id, ID_LEN)),
+            Some(id) => format!("transaction {}", visible(id, MAX_ID_LEN)),
             None => format!("a transaction of producer {}", oldest.producer_id),
         };
         let bound = match coverage {

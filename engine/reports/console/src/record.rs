@@ -16,10 +16,10 @@ pub const LISTED_BYTES: usize = 4 << 10;
 pub const OPENED_BYTES: usize = 256 << 10;
 
 /// Maximum bytes shown of a header's name or value.
-const HEADER_BYTES: usize = 1 << 10;
+const MAX_HEADER_BYTES: usize = 1 << 10;
 
 /// Maximum number of headers shown.
-const HEADERS: usize = 100;
+const MAX_HEADERS: usize = 100;
 
 /// A number that may exceed JavaScript's safe integer range, serialized as a JSON string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,12 +53,12 @@ impl DisplayBytes {
     /// Formats at most the first `max` bytes.
     #[must_use]
     pub fn of(bytes: &[u8], max: usize) -> Self {
-        let is_cut = bytes.len() > max;
+        let is_truncated = bytes.len() > max;
         let prefix = &bytes[..bytes.len().min(max)];
         let valid_text = match std::str::from_utf8(prefix) {
             Ok(text) => Some(text),
             // The truncation split a multi-byte character.
-            Err(error) if is_cut && error.error_len().is_none() => {
+            Err(error) if is_truncated && error.error_len().is_none() => {
                 std::str::from_utf8(&prefix[..error.valid_up_to()]).ok()
             }
             Err(_) => None,
@@ -67,17 +67,17 @@ impl DisplayBytes {
             Some(text) => Self {
                 text: Some(text.to_owned()),
                 hex: None,
-                is_truncated: is_cut,
+                is_truncated,
             },
             None => Self {
                 text: None,
                 hex: Some(hex(prefix)),
-                is_truncated: is_cut,
+                is_truncated,
             },
         }
     }
 
-    fn of_any(bytes: Option<&[u8]>, max: usize) -> Self {
+    fn of_optional(bytes: Option<&[u8]>, max: usize) -> Self {
         bytes.map_or_else(Self::default, |bytes| Self::of(bytes, max))
     }
 }
@@ -116,15 +116,15 @@ pub struct Record {
     pub transactional: bool,
     /// The decoded key, if it names a schema and a registry is configured.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_schema: Option<Box<BySchema>>,
+    pub key_schema: Option<Box<SchemaDecoding>>,
     /// The same for the value.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub value_schema: Option<Box<BySchema>>,
+    pub value_schema: Option<Box<SchemaDecoding>>,
 }
 
 /// The result of decoding a key or value with its schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BySchema {
+pub struct SchemaDecoding {
     /// The schema's ID or GUID.
     pub id: String,
     /// `Avro`, `Protobuf` or `JSON Schema`.
@@ -157,11 +157,11 @@ impl Record {
     /// Formats a record of a batch, with at most `max` bytes of its value.
     #[must_use]
     pub fn of(partition: u32, batch: &BatchHeader, record: &batch::Record<'_>, max: usize) -> Self {
-        let key = DisplayBytes::of_any(record.key, LISTED_BYTES);
-        let value = DisplayBytes::of_any(record.value, max);
-        let headers = record.headers().take(HEADERS).map(|header| {
-            let value = DisplayBytes::of_any(header.value, HEADER_BYTES);
-            let name = &header.key[..header.key.len().min(HEADER_BYTES)];
+        let key = DisplayBytes::of_optional(record.key, LISTED_BYTES);
+        let value = DisplayBytes::of_optional(record.value, max);
+        let headers = record.headers().take(MAX_HEADERS).map(|header| {
+            let value = DisplayBytes::of_optional(header.value, MAX_HEADER_BYTES);
+            let name = &header.key[..header.key.len().min(MAX_HEADER_BYTES)];
             Header {
                 name: String::from_utf8_lossy(name).into_owned(),
                 value: value.text,
@@ -213,10 +213,10 @@ mod tests {
 
     #[test]
     fn text_is_truncated_at_character_boundaries() {
-        let text = |text: &str, is_cut| DisplayBytes {
+        let text = |text: &str, is_truncated| DisplayBytes {
             text: Some(text.to_owned()),
             hex: None,
-            is_truncated: is_cut,
+            is_truncated,
         };
         assert_eq!(DisplayBytes::of(b"<b>\0", 10), text("<b>\0", false));
         assert_eq!(DisplayBytes::of("aa\u{e9}".as_bytes(), 3), text("aa", true));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::query::Fault;
+use crate::query::SyntaxError;
 use crate::record::{Long, Record};
 use crate::verdict::Verdict;
 
@@ -25,7 +25,7 @@ pub struct Missing {
 
 /// `{"error": ...}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Failed {
+pub struct ErrorResponse {
     /// The error.
     pub error: Problem,
 }
@@ -77,7 +77,7 @@ pub struct Cluster {
     pub partitions: u32,
     pub brokers: Vec<Broker>,
     pub rates: Option<Rates>,
-    pub acknowledged: Option<Acknowledged>,
+    pub acknowledged: Option<AckLatency>,
     pub troubles: Vec<ClusterProblem>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -168,7 +168,7 @@ pub struct Rates {
 /// The acknowledgement latency of producers.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct Acknowledged {
+pub struct AckLatency {
     pub p50_us: f64,
     pub p99_us: f64,
 }
@@ -265,7 +265,7 @@ pub struct Topic {
 /// `GET topics/NAME`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct OneTopic {
+pub struct TopicDetails {
     #[serde(flatten)]
     pub topic: Topic,
     pub configs: Vec<Setting>,
@@ -323,8 +323,8 @@ pub struct Partition {
 pub struct Records {
     pub records: Vec<Record>,
     pub next: Option<String>,
-    pub looked_at: LookedAt,
-    pub ends: Vec<Ends>,
+    pub looked_at: ScanTotals,
+    pub ends: Vec<ReadableRange>,
     pub isolation: &'static str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
@@ -336,7 +336,7 @@ pub struct Records {
 /// The amount of data scanned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct LookedAt {
+pub struct ScanTotals {
     pub records: u64,
     pub bytes: u64,
 }
@@ -344,7 +344,7 @@ pub struct LookedAt {
 /// The readable offset range of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct Ends {
+pub struct ReadableRange {
     pub partition: u32,
     pub log_start: Long,
     pub high_watermark: Long,
@@ -354,18 +354,18 @@ pub struct Ends {
 /// `GET topics/NAME/records/P/OFFSET`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct OneRecord {
+pub struct RecordDetails {
     #[serde(flatten)]
     pub record: Record,
     pub previous: Option<Long>,
     pub next: Option<Long>,
-    pub read_by: Vec<ReadBy>,
+    pub read_by: Vec<ReadingGroup>,
 }
 
 /// A group that reads a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct ReadBy {
+pub struct ReadingGroup {
     pub group: String,
     pub committed: Long,
     pub has_read: bool,
@@ -385,9 +385,9 @@ pub struct Timeline {
 /// `GET query`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct Understood {
+pub struct QueryResponse {
     pub terms: Vec<String>,
-    pub error: Option<Fault>,
+    pub error: Option<SyntaxError>,
 }
 
 /// `GET groups`.
@@ -420,7 +420,7 @@ pub struct Group {
 /// `GET group`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct OneGroup {
+pub struct GroupDetails {
     pub group: String,
     pub state: String,
     #[serde(rename = "type")]
@@ -475,7 +475,7 @@ pub struct Latency {
     pub breakdown: Vec<millrace_latency::Band>,
     pub requests: BTreeMap<String, millrace_latency::Summary>,
     pub brokers: Vec<millrace_latency::CoveredBroker>,
-    pub before: Option<Before>,
+    pub before: Option<LatencyBaseline>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
 }
@@ -492,7 +492,7 @@ pub struct LagHistory {
 /// The baseline that a window is compared with.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct Before {
+pub struct LatencyBaseline {
     pub sentence: String,
     pub stages: Vec<StageLatency>,
 }
@@ -543,7 +543,7 @@ pub struct Core {
 
 /// The result of a change, or of its dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Done {
+pub struct ChangeResponse {
     /// Whether the change was applied.
     pub done: bool,
     /// The equivalent command.
@@ -555,7 +555,7 @@ pub struct Done {
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct ProducedRecord {
     #[serde(flatten)]
-    pub done: Done,
+    pub done: ChangeResponse,
     pub partition: Option<u32>,
     pub offset: Option<Long>,
 }
@@ -565,7 +565,7 @@ pub struct ProducedRecord {
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct Reset {
     #[serde(flatten)]
-    pub done: Done,
+    pub done: ChangeResponse,
     pub rows: Vec<ResetRow>,
     pub plan: String,
 }
@@ -595,7 +595,7 @@ pub struct Progress {
 /// The `progress` message while following a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
-pub struct Following {
+pub struct FollowProgress {
     pub records: u64,
     pub shown: u64,
 }

@@ -7,7 +7,7 @@ use millrace_model::sort;
 use crate::verdict::Verdict;
 
 /// Maximum characters shown of a user-supplied name.
-const NAME: usize = 200;
+const MAX_NAME_LEN: usize = 200;
 
 /// A latency is unusual if it is more than twice its baseline and exceeds it by more than this.
 const UNUSUAL_US: f64 = 100.0;
@@ -77,7 +77,7 @@ pub fn pluralize(count: u64, noun: &str) -> String {
 
 /// The partition in which a group has the worst verdict.
 #[derive(Clone, Copy, Debug)]
-pub struct Worst<'a> {
+pub struct WorstPartition<'a> {
     /// The topic.
     pub topic: &'a str,
     /// The partition number.
@@ -85,7 +85,7 @@ pub struct Worst<'a> {
     /// The group's verdict for the partition.
     pub verdict: Verdict,
     /// The age of the next record to be read.
-    pub behind_ms: Option<i64>,
+    pub lag_ms: Option<i64>,
     /// Records per second produced and consumed.
     pub rates: Option<(f64, f64)>,
     /// The transactional ID that blocks the partition, if it is known.
@@ -94,7 +94,7 @@ pub struct Worst<'a> {
 
 /// Describes whether a group keeps up and, if not, where and why.
 #[must_use]
-pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
+pub fn group(members: usize, worst: Option<WorstPartition<'_>>) -> String {
     let Some(worst) = worst else {
         return match members {
             0 => "The group has no members and no committed offsets.".to_owned(),
@@ -104,9 +104,9 @@ pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
     let location = format!(
         "partition {} of {}",
         worst.partition,
-        visible(worst.topic, NAME)
+        visible(worst.topic, MAX_NAME_LEN)
     );
-    let lag_text = worst.behind_ms.map_or_else(
+    let lag_text = worst.lag_ms.map_or_else(
         || "Behind".to_owned(),
         |ms| format!("{} behind", format_duration(ms)),
     );
@@ -124,7 +124,7 @@ pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
         Verdict::Blocked => match worst.transaction {
             Some(id) => format!(
                 "The group waits for transaction {} in {location}.",
-                visible(id, NAME)
+                visible(id, MAX_NAME_LEN)
             ),
             None => format!("The group waits for an open transaction in {location}."),
         },
@@ -169,8 +169,8 @@ pub struct Rule<'a> {
 pub fn rule(rule: Rule<'_>) -> String {
     let subject = match rule.principal.strip_prefix("User:") {
         Some("*") => "All users".to_owned(),
-        Some(user) => visible(user, NAME),
-        None => visible(rule.principal, NAME),
+        Some(user) => visible(user, MAX_NAME_LEN),
+        None => visible(rule.principal, MAX_NAME_LEN),
     };
     let (subject, verb) = match (rule.is_allowed, rule.principal) {
         (true, _) => (subject, "may"),
@@ -186,12 +186,15 @@ pub fn rule(rule: Rule<'_>) -> String {
     let resource = match (rule.resource, rule.name, rule.is_prefix) {
         ("cluster", ..) => "the cluster".to_owned(),
         (kind, "*", false) => format!("every {kind}"),
-        (kind, name, true) => format!("each {kind} that begins with {}", visible(name, NAME)),
-        (kind, name, false) => format!("{kind} {}", visible(name, NAME)),
+        (kind, name, true) => format!(
+            "each {kind} that begins with {}",
+            visible(name, MAX_NAME_LEN)
+        ),
+        (kind, name, false) => format!("{kind} {}", visible(name, MAX_NAME_LEN)),
     };
     let from = match rule.host {
         "*" => String::new(),
-        host => format!(", from {}", visible(host, NAME)),
+        host => format!(", from {}", visible(host, MAX_NAME_LEN)),
     };
     format!("{subject} {verb} {action} {resource}{from}")
 }
@@ -248,7 +251,7 @@ pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String
     sort::by(&mut largest, |(_, left), (_, other)| other.total_cmp(left));
     let sum: f64 = largest.iter().map(|(_, us)| us).sum();
     let percent = |part: f64| format!("{:.0} %", 100.0 * part / sum.max(f64::MIN_POSITIVE));
-    let where_to = match largest.as_slice() {
+    let stage_summary = match largest.as_slice() {
         [(stage, median), ..] if *median * 2.0 > sum => {
             format!(
                 "The {} stage takes {} of that.",
@@ -266,7 +269,7 @@ pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String
         _ => String::new(),
     };
     let sentence = format!(
-        "A batch is acknowledged after {} in the median. {where_to}",
+        "A batch is acknowledged after {} in the median. {stage_summary}",
         micros(total)
     );
     let compared = before.and_then(|(period, before)| Some((period, before.median_us()?)));
@@ -353,11 +356,11 @@ mod tests {
 
     #[test]
     fn a_group_is_described_by_its_worst_partition() {
-        let worst = |verdict, rates| Worst {
+        let worst = |verdict, rates| WorstPartition {
             topic: "orders",
             partition: 3,
             verdict,
-            behind_ms: Some(720_000),
+            lag_ms: Some(720_000),
             rates,
             transaction: None,
         };

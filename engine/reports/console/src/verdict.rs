@@ -45,7 +45,7 @@ pub struct Sample {
     /// The high watermark.
     pub end: u64,
     /// The age of the next unread record: 0 if there is no such record, `None` if unknown.
-    pub behind_ms: Option<i64>,
+    pub lag_ms: Option<i64>,
 }
 
 impl Sample {
@@ -72,7 +72,7 @@ impl Sample {
     }
 
     const fn keeps_up(&self) -> bool {
-        matches!(self.behind_ms, Some(lag_ms) if lag_ms < KEEPS_UP_MS)
+        matches!(self.lag_ms, Some(lag_ms) if lag_ms < KEEPS_UP_MS)
     }
 }
 
@@ -101,15 +101,15 @@ pub fn classify(samples: &[Sample], has_members: bool) -> Verdict {
     if !has_members && pairs().all(|(previous, next)| previous.committed == next.committed) {
         return Verdict::Behind;
     }
-    let is_known = samples.len() >= SAMPLES;
-    if is_known
+    let has_enough_samples = samples.len() >= SAMPLES;
+    if has_enough_samples
         && pairs().all(|(previous, next)| {
             previous.committed == next.committed && previous.end > now.committed.unwrap_or(0)
         })
     {
         return Verdict::Stuck;
     }
-    if is_known && pairs().all(|(previous, next)| next.lag() > previous.lag()) {
+    if has_enough_samples && pairs().all(|(previous, next)| next.lag() > previous.lag()) {
         return Verdict::FallingBack;
     }
     Verdict::Behind
@@ -121,8 +121,13 @@ pub fn rates(samples: &[Sample]) -> Option<(f64, f64)> {
     let (first, last) = (samples.first()?, samples.last()?);
     let millis = last.at - first.at;
     let read = last.committed?.saturating_sub(first.committed?);
-    let a_second = |records: u64| records as f64 * 1_000.0 / millis as f64;
-    (millis > 0).then(|| (a_second(last.end.saturating_sub(first.end)), a_second(read)))
+    let per_second = |records: u64| records as f64 * 1_000.0 / millis as f64;
+    (millis > 0).then(|| {
+        (
+            per_second(last.end.saturating_sub(first.end)),
+            per_second(read),
+        )
+    })
 }
 
 #[cfg(test)]
@@ -130,15 +135,15 @@ mod tests {
     use super::*;
 
     fn samples(rows: &[(u64, u64, i64)]) -> Vec<Sample> {
-        let check = |(at, (committed, end, lag_ms)): (usize, &(u64, u64, i64))| Sample {
+        let sample = |(at, (committed, end, lag_ms)): (usize, &(u64, u64, i64))| Sample {
             at: at as i64 * 2_000,
             committed: Some(*committed),
             start: 0,
             stable_end: *end,
             end: *end,
-            behind_ms: Some(*lag_ms),
+            lag_ms: Some(*lag_ms),
         };
-        rows.iter().enumerate().map(check).collect()
+        rows.iter().enumerate().map(sample).collect()
     }
 
     #[test]
@@ -194,7 +199,7 @@ mod tests {
             start: 2,
             stable_end: 7,
             end: 7,
-            behind_ms: None,
+            lag_ms: None,
         };
         assert_eq!(classify(&[uncommitted], true), Verdict::NeverRead);
         assert_eq!(uncommitted.lag(), 5);

@@ -87,7 +87,7 @@ const DELAY_SOURCES: [(&str, &[&str]); 6] = [
 
 impl ClientEntry {
     /// Returns the largest value among the metrics with these names, in milliseconds.
-    fn longest(&self, names: &[&str]) -> Option<f64> {
+    fn max_value_ms(&self, names: &[&str]) -> Option<f64> {
         let is_match = |metric: &&ClientMetric| {
             let name = metric.name.strip_prefix("org.apache.kafka.");
             names.contains(&name.unwrap_or(&metric.name))
@@ -99,7 +99,7 @@ impl ClientEntry {
     /// Returns the reported delay of a produced record: queue, request and throttle time.
     #[must_use]
     pub fn delay_ms(&self) -> f64 {
-        let source_ms = |at: usize| self.longest(DELAY_SOURCES[at].1).unwrap_or(0.0);
+        let source_ms = |at: usize| self.max_value_ms(DELAY_SOURCES[at].1).unwrap_or(0.0);
         source_ms(0) + source_ms(1) + source_ms(2)
     }
 }
@@ -113,7 +113,7 @@ impl fmt::Display for ClientsDocument {
                 "no client reports metrics: create a subscription with kafka-client-metrics.sh; it applies to clients that connect afterwards"
             );
         }
-        write!(f, "{:>6}", "TOLD")?;
+        write!(f, "{:>6}", "AGE")?;
         for (name, _) in DELAY_SOURCES {
             write!(f, " {name:>10}")?;
         }
@@ -121,7 +121,7 @@ impl fmt::Display for ClientsDocument {
         for client in &self.clients {
             write!(f, "{:>6}", age(client.age_seconds))?;
             for (_, metrics) in DELAY_SOURCES {
-                match client.longest(metrics) {
+                match client.max_value_ms(metrics) {
                     Some(ms) => write!(f, " {:>10}", format!("{ms:.1} ms"))?,
                     None => write!(f, " {:>10}", "-")?,
                 }

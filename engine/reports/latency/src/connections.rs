@@ -140,8 +140,8 @@ impl fmt::Display for ConnectionsDocument {
             }
             writeln!(f, "{}", line.trim_end())?;
         }
-        let left_out = self.total.saturating_sub(self.connections.len() as u64);
-        match left_out {
+        let unlisted = self.total.saturating_sub(self.connections.len() as u64);
+        match unlisted {
             0 => Ok(()),
             omitted => writeln!(f, "and {omitted} more"),
         }

@@ -141,7 +141,7 @@ impl Counts {
 
     /// Returns the maximum in nanoseconds, or 0 if there are no samples.
     #[must_use]
-    pub fn longest(&self) -> u64 {
+    pub fn max_nanos(&self) -> u64 {
         self.counts.last().map_or(0, |(value, _)| *value)
     }
 
@@ -162,7 +162,7 @@ impl Counts {
             p99_us: at(0.99),
             p99_9_us: at(0.999),
             p99_99_us: at(0.9999),
-            max_us: us(self.longest()),
+            max_us: us(self.max_nanos()),
         }
     }
 
@@ -219,8 +219,8 @@ mod tests {
             (0.9999, 9.999e6),
             (1.0, 1e7),
         ] {
-            let off = (counts.quantile(quantile) as f64 / nanos - 1.0).abs();
-            assert!(off < 0.001, "{quantile}: {}", counts.quantile(quantile));
+            let error = (counts.quantile(quantile) as f64 / nanos - 1.0).abs();
+            assert!(error < 0.001, "{quantile}: {}", counts.quantile(quantile));
         }
         assert_eq!(Counts::default().quantile(0.5), 0);
         let summary = counts.summary();

@@ -77,7 +77,7 @@ impl StageCounts {
 }
 
 /// Finds the latencies of a stage in a list.
-fn of(stages: &[StageCounts], stage: Stage) -> Option<&Counts> {
+fn find_stage(stages: &[StageCounts], stage: Stage) -> Option<&Counts> {
     let mut entries = stages.iter();
     entries
         .find(|counts| counts.stage == stage.name())
@@ -103,7 +103,7 @@ impl ShardDocument {
     /// Returns the latencies of a stage, if they were requested.
     #[must_use]
     pub fn stage(&self, stage: Stage) -> Option<&Counts> {
-        of(&self.stages, stage)
+        find_stage(&self.stages, stage)
     }
 }
 
@@ -111,7 +111,7 @@ impl Document {
     /// Returns the merged latencies of a stage, if they were requested.
     #[must_use]
     pub fn stage(&self, stage: Stage) -> Option<&Counts> {
-        of(&self.stages, stage)
+        find_stage(&self.stages, stage)
     }
 
     /// Adds the latencies of another shard or broker for the same window.

@@ -46,7 +46,7 @@ impl Counts {
         writeln!(
             out,
             "#[Max     = {:12.6}, Total count    = {:12}]",
-            millis(self.longest() as f64),
+            millis(self.max_nanos() as f64),
             self.count()
         )
     }

@@ -45,13 +45,13 @@ pub struct Sum {
 
 /// The bytes are not a valid `MetricsData` message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NoMetrics;
+pub struct MalformedMetrics;
 
 /// Returns the data points in a message.
 ///
 /// # Errors
-/// [`NoMetrics`] if the message is malformed.
-pub fn read_metrics(message: &[u8]) -> Result<Vec<ClientMetric>, NoMetrics> {
+/// [`MalformedMetrics`] if the message is malformed.
+pub fn read_metrics(message: &[u8]) -> Result<Vec<ClientMetric>, MalformedMetrics> {
     let mut metrics = Vec::new();
     for_each(message, &[1], &mut |resource| {
         for_each(resource, &[2, 2], &mut |metric| {
@@ -61,7 +61,7 @@ pub fn read_metrics(message: &[u8]) -> Result<Vec<ClientMetric>, NoMetrics> {
     Ok(metrics)
 }
 
-fn read_metric(metric: &[u8], metrics: &mut Vec<ClientMetric>) -> Result<(), NoMetrics> {
+fn read_metric(metric: &[u8], metrics: &mut Vec<ClientMetric>) -> Result<(), MalformedMetrics> {
     let mut name = String::new();
     for_each(metric, &[1], &mut |text| {
         name = read_text(text)?;
@@ -87,7 +87,7 @@ fn read_metric(metric: &[u8], metrics: &mut Vec<ClientMetric>) -> Result<(), NoM
     Ok(())
 }
 
-fn read_sum(message: &[u8]) -> Result<Sum, NoMetrics> {
+fn read_sum(message: &[u8]) -> Result<Sum, MalformedMetrics> {
     const DELTA: u64 = 1;
     let (mut sum, mut fields) = (Sum::default(), Fields(message));
     while let Some((field, content)) = fields.next()? {
@@ -104,7 +104,7 @@ fn read_point(
     name: &str,
     sum: Option<Sum>,
     point: &[u8],
-) -> Result<Option<ClientMetric>, NoMetrics> {
+) -> Result<Option<ClientMetric>, MalformedMetrics> {
     let (mut start_unix_ns, mut time_unix_ns) = (0, 0);
     let (mut value, mut attributes) = (None, Vec::new());
     let mut fields = Fields(point);
@@ -138,7 +138,7 @@ fn read_point(
     }))
 }
 
-fn read_attribute(attribute: &[u8]) -> Result<(String, String), NoMetrics> {
+fn read_attribute(attribute: &[u8]) -> Result<(String, String), MalformedMetrics> {
     let (mut key, mut value) = (String::new(), String::new());
     for_each(attribute, &[1], &mut |text| {
         key = read_text(text)?;
@@ -160,8 +160,8 @@ fn read_attribute(attribute: &[u8]) -> Result<(String, String), NoMetrics> {
     Ok((key, value))
 }
 
-fn read_text(text: &[u8]) -> Result<String, NoMetrics> {
-    let text = std::str::from_utf8(text).map_err(|_| NoMetrics)?;
+fn read_text(text: &[u8]) -> Result<String, MalformedMetrics> {
+    let text = std::str::from_utf8(text).map_err(|_| MalformedMetrics)?;
     Ok(text[..text.floor_char_boundary(MAX_TEXT)].to_owned())
 }
 
@@ -169,8 +169,8 @@ fn read_text(text: &[u8]) -> Result<String, NoMetrics> {
 fn for_each(
     message: &[u8],
     path: &[u64],
-    visit: &mut dyn FnMut(&[u8]) -> Result<(), NoMetrics>,
-) -> Result<(), NoMetrics> {
+    visit: &mut dyn FnMut(&[u8]) -> Result<(), MalformedMetrics>,
+) -> Result<(), MalformedMetrics> {
     let (first, rest) = path.split_first().expect("the field path is not empty");
     let mut fields = Fields(message);
     while let Some((field, content)) = fields.next()? {
@@ -195,35 +195,35 @@ enum Content<'a> {
 }
 
 impl<'a> Fields<'a> {
-    fn next(&mut self) -> Result<Option<(u64, Content<'a>)>, NoMetrics> {
+    fn next(&mut self) -> Result<Option<(u64, Content<'a>)>, MalformedMetrics> {
         if self.0.is_empty() {
             return Ok(None);
         }
-        let tag = self.number()?;
+        let tag = self.varint()?;
         let content = match tag & 7 {
-            0 => Content::Varint(self.number()?),
+            0 => Content::Varint(self.varint()?),
             1 => {
                 let bytes = self.take(8)?;
                 Content::Fixed64(u64::from_le_bytes(bytes.try_into().expect("eight bytes")))
             }
             2 => {
-                let len = usize::try_from(self.number()?).map_err(|_| NoMetrics)?;
+                let len = usize::try_from(self.varint()?).map_err(|_| MalformedMetrics)?;
                 Content::Bytes(self.take(len)?)
             }
             5 => {
                 self.take(4)?;
                 Content::Fixed32
             }
-            _ => return Err(NoMetrics),
+            _ => return Err(MalformedMetrics),
         };
         Ok(Some((tag >> 3, content)))
     }
 
-    fn take(&mut self, len: usize) -> Result<&'a [u8], NoMetrics> {
-        self.0.split_off(..len).ok_or(NoMetrics)
+    fn take(&mut self, len: usize) -> Result<&'a [u8], MalformedMetrics> {
+        self.0.split_off(..len).ok_or(MalformedMetrics)
     }
 
-    fn number(&mut self) -> Result<u64, NoMetrics> {
+    fn varint(&mut self) -> Result<u64, MalformedMetrics> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let byte = self.take(1)?[0];
@@ -232,7 +232,7 @@ impl<'a> Fields<'a> {
                 return Ok(number);
             }
         }
-        Err(NoMetrics)
+        Err(MalformedMetrics)
     }
 }
 
@@ -298,7 +298,7 @@ mod tests {
     fn arbitrary_bytes_never_panic_and_truncated_input_is_rejected() {
         let complete = message(5, 2.0);
         for end in 1..complete.len() {
-            assert_eq!(read_metrics(&complete[..end]), Err(NoMetrics));
+            assert_eq!(read_metrics(&complete[..end]), Err(MalformedMetrics));
         }
         let mut state = 1_u64;
         for _ in 0..20_000 {

@@ -105,7 +105,7 @@ fn percentile_points(counts: &Counts) -> Vec<(f64, f64)> {
     let odds = (0..steps).map(|step| (f64::from(step) / POINTS_PER_HALF).exp2().min(max));
     let us = |odds: f64| counts.quantile(1.0 - 1.0 / odds) as f64 / 1e3;
     let mut points: Vec<_> = odds.map(|odds| (odds, us(odds))).collect();
-    points.push((max, counts.longest() as f64 / 1e3));
+    points.push((max, counts.max_nanos() as f64 / 1e3));
     points
 }
 
@@ -183,8 +183,8 @@ mod tests {
             ..Document::default()
         };
         let page = page(&[document]);
-        for sign in ["http:", "https:", "//", "src=", "href=", "url(", "<script"] {
-            assert!(!page.contains(sign), "the page contains {sign}");
+        for pattern in ["http:", "https:", "//", "src=", "href=", "url(", "<script"] {
+            assert!(!page.contains(pattern), "the page contains {pattern}");
         }
         assert!(page.contains("topic a&lt;b"), "{page}");
         assert!(page.contains("<td>device</td><td>999</td>"), "{page}");

@@ -165,8 +165,8 @@ impl fmt::Display for ProblemsDocument {
         if let Some(repairs) = &self.repairs {
             writeln!(f, "repairs: {repairs}")?;
         }
-        for kind in &self.troubles {
-            writeln!(f, "{kind}")?;
+        for entry in &self.troubles {
+            writeln!(f, "{entry}")?;
         }
         match self.total.saturating_sub(self.troubles.len() as u64) {
             0 => Ok(()),

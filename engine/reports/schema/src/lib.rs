@@ -77,7 +77,7 @@ impl Error {
 }
 
 fn truncated(text: &str) -> String {
-    let printable = text.chars().filter(|letter| !letter.is_control());
+    let printable = text.chars().filter(|character| !character.is_control());
     printable.take(MAX_MESSAGE_LEN).collect()
 }
 

@@ -36,7 +36,7 @@ type Lookup = Result<Arc<Schema>, Error>;
 pub struct Registry {
     client: Client,
     cache: Mutex<Cache>,
-    downloading: Mutex<()>,
+    download_lock: Mutex<()>,
 }
 
 impl Registry {
@@ -47,7 +47,7 @@ impl Registry {
         Self {
             client: Client::new(url, credentials),
             cache: Mutex::default(),
-            downloading: Mutex::default(),
+            download_lock: Mutex::default(),
         }
     }
 
@@ -67,7 +67,7 @@ impl Registry {
         framed: &Framed<'_>,
         deadline: Option<Instant>,
     ) -> Result<Decoded, Error> {
-        check(deadline)?;
+        check_deadline(deadline)?;
         let key = (format!("{topic}-{}", framed.part.name()), framed.id);
         let cached = lock(&self.cache).find(&key, Instant::now());
         let schema = cached.unwrap_or_else(|| self.download(key, deadline))?;
@@ -75,11 +75,11 @@ impl Registry {
     }
 
     fn download(&self, key: Key, deadline: Option<Instant>) -> Lookup {
-        let _guard = lock(&self.downloading);
+        let _guard = lock(&self.download_lock);
         if let Some(cached) = lock(&self.cache).find(&key, Instant::now()) {
             return cached;
         }
-        check(deadline)?;
+        check_deadline(deadline)?;
         let source = self.client.download(key.1, &key.0);
         let files = source.iter().flat_map(|source| &source.files);
         let len = files.map(|file| file.text.len()).sum();
@@ -88,7 +88,7 @@ impl Registry {
     }
 }
 
-fn check(deadline: Option<Instant>) -> Result<(), Error> {
+fn check_deadline(deadline: Option<Instant>) -> Result<(), Error> {
     match deadline.is_some_and(|deadline| Instant::now() >= deadline) {
         true => Err(Error::Limit("decoding time")),
         false => Ok(()),
@@ -114,21 +114,21 @@ struct Cache {
 
 struct Entry {
     schema: Lookup,
-    expires: Instant,
+    expires_at: Instant,
     len: usize,
 }
 
 impl Cache {
     /// Returns `None` if the schema should be downloaded.
     fn find(&self, key: &Key, now: Instant) -> Option<Lookup> {
-        if let Some(entry) = self.entries.get(key).filter(|entry| now < entry.expires) {
+        if let Some(entry) = self.entries.get(key).filter(|entry| now < entry.expires_at) {
             return Some(entry.schema.clone());
         }
         if let Some((error, _)) = self.outage.as_ref().filter(|(_, until)| now < *until) {
             return Some(self.expired_or(key, error.clone()));
         }
         let failures = self.entries.iter().filter(|((subject, _), entry)| {
-            entry.schema.is_err() && now < entry.expires && *subject == key.0
+            entry.schema.is_err() && now < entry.expires_at && *subject == key.0
         });
         (failures.count() >= MAX_FAILURES)
             .then(|| self.expired_or(key, Error::Limit("unknown schema IDs")))
@@ -144,13 +144,13 @@ impl Cache {
             Err(_) => (RETRY_INTERVAL, ENTRY_LEN),
         };
         self.entries
-            .retain(|_, entry| entry.schema.is_ok() || now < entry.expires);
+            .retain(|_, entry| entry.schema.is_ok() || now < entry.expires_at);
         if self.entries.values().map(|entry| entry.len).sum::<usize>() + len > MAX_CACHED_LEN {
             self.entries.clear();
         }
         let entry = Entry {
             schema: schema.clone(),
-            expires: now + lifetime,
+            expires_at: now + lifetime,
             len,
         };
         self.entries.insert(key, entry);

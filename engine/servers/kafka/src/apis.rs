@@ -256,11 +256,14 @@ The two telemetry APIs are advertised only while a client metrics subscription e
             Condition::ChangesPartitions => " (to change the number of partitions)",
             Condition::ChangesSettings => " (to change the configuration)",
         };
-        let right = |RequiredPermission { operation, on }: &RequiredPermission| match on {
+        let permission = |RequiredPermission {
+                              operation,
+                              resource: on,
+                          }: &RequiredPermission| match on {
             ResourceScope::Named(kind) => format!("`{operation}` on the {kind}"),
             ResourceScope::Any(kind) => format!("`{operation}` on any {kind}"),
         };
-        let any_of: Vec<String> = requirement.any_of.iter().map(right).collect();
+        let any_of: Vec<String> = requirement.any_of.iter().map(permission).collect();
         any_of.join(" or ") + condition
     }
 

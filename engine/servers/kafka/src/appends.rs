@@ -57,7 +57,7 @@ pub(super) struct Append {
     pub(super) guard: Option<Guard>,
     /// An earlier batch of the same producer that was rejected before this broker knew the
     /// partition.
-    pub(super) behind: Option<(ProducerStamp, ErrorCode)>,
+    pub(super) earlier_rejection: Option<(ProducerStamp, ErrorCode)>,
     pub(super) arrival: Arrival,
     /// Receives the result, under the key `slot`.
     pub(super) append_results: Rc<dyn ResultSink>,
@@ -74,23 +74,23 @@ type QueueKey = (LogId, Option<ProducerId>);
 /// Queued batches. Their memory is accounted to their requests.
 #[derive(Default)]
 pub(crate) struct Appends {
-    lines: RefCell<HashMap<QueueKey, VecDeque<Append>>>,
+    queues: RefCell<HashMap<QueueKey, VecDeque<Append>>>,
 }
 
 impl Appends {
-    fn next(&self, line: QueueKey) -> Option<Append> {
-        let mut lines = self.lines.borrow_mut();
-        let next = lines.get_mut(&line)?.pop_front();
+    fn next(&self, key: QueueKey) -> Option<Append> {
+        let mut queues = self.queues.borrow_mut();
+        let next = queues.get_mut(&key)?.pop_front();
         if next.is_none() {
             // With the queue removed, batches are appended directly again.
-            lines.remove(&line);
+            queues.remove(&key);
         }
         next
     }
 
     /// Adds the batch to the queue if one exists; otherwise returns the batch.
-    fn queue(&self, line: QueueKey, append: Append) -> Option<Append> {
-        match self.lines.borrow_mut().get_mut(&line) {
+    fn queue(&self, key: QueueKey, append: Append) -> Option<Append> {
+        match self.queues.borrow_mut().get_mut(&key) {
             Some(waiting) => {
                 waiting.push_back(append);
                 None
@@ -99,11 +99,11 @@ impl Appends {
         }
     }
 
-    fn begin(&self, line: QueueKey, first: Append) {
+    fn create_queue(&self, key: QueueKey, first: Append) {
         let before = self
-            .lines
+            .queues
             .borrow_mut()
-            .insert(line, VecDeque::from([first]));
+            .insert(key, VecDeque::from([first]));
         assert!(before.is_none(), "a queue is created only once");
     }
 }
@@ -117,14 +117,14 @@ impl Append {
     }
 }
 
-/// Appends a batch, now or once its partition accepts it. Its place is always settled.
+/// Appends a batch, now or once its partition accepts it. Its slot always gets a result.
 pub(super) fn append(shard: &Rc<Shard>, append: Append) {
     let log = append.log;
     shard
         .metrics()
         .record_reception(log.topic, append.arrival.reception);
-    if let Some((stamp, code)) = append.behind {
-        shard.replicas().rejected_sequences.note(log, stamp, code);
+    if let Some((stamp, code)) = append.earlier_rejection {
+        shard.replicas().rejected_sequences.record(log, stamp, code);
     }
     let Some(append) = shard
         .service::<KafkaShard>()
@@ -150,7 +150,7 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
         shard
             .service::<KafkaShard>()
             .appends()
-            .begin((log, None), first);
+            .create_queue((log, None), first);
         let server = Rc::clone(shard);
         shard.spawn(async move { serve_queue(&server, log).await });
     }
@@ -160,7 +160,7 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
 /// returns it.
 fn queue_behind_producer(shard: &Shard, append: Append) -> Option<Append> {
     match append.queue_key() {
-        Some(line) => shard.service::<KafkaShard>().appends().queue(line, append),
+        Some(key) => shard.service::<KafkaShard>().appends().queue(key, append),
         None => Some(append),
     }
 }
@@ -174,17 +174,20 @@ fn is_admitted(partition: &Partition, append: &Append) -> bool {
 
 /// Starts the producer's queue with this batch.
 fn wait_for_coordinator(shard: &Rc<Shard>, append: Append) {
-    let line = append
+    let key = append
         .queue_key()
         .expect("a transactional batch has a producer ID");
-    shard.service::<KafkaShard>().appends().begin(line, append);
+    shard
+        .service::<KafkaShard>()
+        .appends()
+        .create_queue(key, append);
     let server = Rc::clone(shard);
-    shard.spawn(async move { serve_producer(&server, line).await });
+    shard.spawn(async move { serve_producer(&server, key).await });
 }
 
 /// Appends a producer's queued batches once the coordinator has admitted the producer.
-async fn serve_producer(shard: &Rc<Shard>, line: QueueKey) {
-    while let Some(mut next) = shard.service::<KafkaShard>().appends().next(line) {
+async fn serve_producer(shard: &Rc<Shard>, key: QueueKey) {
+    while let Some(mut next) = shard.service::<KafkaShard>().appends().next(key) {
         let partition = match shard.partition(next.log).await {
             Ok(partition) => partition,
             Err(rejection) => {
@@ -211,7 +214,7 @@ async fn serve_producer(shard: &Rc<Shard>, line: QueueKey) {
 fn reject_in_sequence(shard: &Rc<Shard>, append: Append, rejection: Rejection) {
     if let Some(stamp) = stamp_of(&append.batch) {
         let rejected_sequences = &shard.replicas().rejected_sequences;
-        rejected_sequences.note(append.log, stamp, rejection.code);
+        rejected_sequences.record(append.log, stamp, rejection.code);
     }
     reject(append, rejection);
 }
@@ -223,7 +226,7 @@ fn is_becoming_leader(shard: &Shard, partition: &Partition) -> bool {
 
 /// Appends the batches queued for a partition until the queue is empty.
 async fn serve_queue(shard: &Rc<Shard>, log: LogId) {
-    shard.metadata().succession(log).await;
+    shard.metadata().wait_for_handover(log).await;
     let opened = shard.partition(log).await;
     if let Ok(partition) = &opened {
         partition.leadership().await;
@@ -259,7 +262,7 @@ async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budge
         };
         next = deferred;
         let ended = async {
-            partition.ended().await;
+            partition.closed().await;
         };
         or(changed, ended).await;
     }
@@ -293,7 +296,7 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
         growth: None,
         reception: append.arrival.reception,
         received_at: append.arrival.received_at,
-        turn: millrace_runtime::now(),
+        dequeued_at: millrace_runtime::now(),
         completion: Rc::clone(&append.append_results) as _,
         slot: append.slot,
         acks: append.arrival.acks,

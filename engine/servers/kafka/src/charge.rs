@@ -79,7 +79,7 @@ impl Charge {
     }
 
     /// Charges a Fetch response of `len` bytes.
-    pub(super) fn fetched(&self, len: usize) {
+    pub(super) fn record_fetched(&self, len: usize) {
         if let Some((consumed, _)) = &self.quotas.consumed
             && !self.withholds_records
         {
@@ -118,10 +118,10 @@ impl Charge {
 
     /// Charges for created or deleted partitions. A client that does not understand the quota error
     /// is throttled instead.
-    pub(super) fn record_mutations(&self, partitions: u32, knows_rejection: bool) {
+    pub(super) fn record_mutations(&self, partitions: u32, supports_quota_error: bool) {
         if let Some(mutations) = &self.quotas.mutations {
             mutations.spend(f64::from(partitions));
-            if !knows_rejection {
+            if !supports_quota_error {
                 self.extend_wait(mutations.throttle_time());
                 self.delays_next.set(true);
             }

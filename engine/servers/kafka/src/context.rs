@@ -58,7 +58,7 @@ pub(crate) struct RequestContext {
     /// Whether the client tolerates held heartbeats.
     pub(crate) tolerates_holds: bool,
     /// Watches for later requests on the same connection.
-    pub(crate) behind: LaterRequests,
+    pub(crate) later_requests: LaterRequests,
     /// Decides which of the client's batches are fully validated.
     pub(crate) sampler: Rc<ValidationSampler>,
     /// The pattern of the connection's Produce requests.

@@ -21,7 +21,7 @@ pub(super) struct Listings(RefCell<Vec<(ApiKey, MemoryBudget)>>);
 
 impl Listings {
     /// Waits until no other listing of this kind is being built, if the request is one.
-    pub(super) async fn turn(&self, request: &Request) -> Option<Permit> {
+    pub(super) async fn permit_if_listing(&self, request: &Request) -> Option<Permit> {
         if !is_listing(request) {
             return None;
         }
@@ -36,12 +36,12 @@ impl Listings {
 
     fn semaphore(&self, api: ApiKey) -> MemoryBudget {
         let mut by_api = self.0.borrow_mut();
-        if let Some((_, turns)) = by_api.iter().find(|(key, _)| *key == api) {
-            return turns.clone();
+        if let Some((_, semaphore)) = by_api.iter().find(|(key, _)| *key == api) {
+            return semaphore.clone();
         }
-        let turns = MemoryBudget::new(1, usize::MAX);
-        by_api.push((api, turns.clone()));
-        turns
+        let semaphore = MemoryBudget::new(1, usize::MAX);
+        by_api.push((api, semaphore.clone()));
+        semaphore
     }
 }
 

@@ -50,11 +50,11 @@ impl<'a> Leaders<'a> {
         topic: TopicRef<'_>,
         partition: i32,
     ) -> Option<Leader> {
-        let is_new = matches!(
+        let is_leader_error = matches!(
             code,
             ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
         );
-        if !self.is_enabled || !is_new {
+        if !self.is_enabled || !is_leader_error {
             return None;
         }
         let log = names::find(self.shard, topic).and_then(|resolved| resolved.partition(partition));
@@ -65,11 +65,15 @@ impl<'a> Leaders<'a> {
             // This broker is about to gain or give up leadership, so the client has to wait.
             return None;
         }
-        self.name(leader, partition.leader_epoch)
+        self.hint_for(leader, partition.leader_epoch)
     }
 
     /// Returns the next leader of a partition, if this broker is shutting down.
-    pub(super) fn next(&mut self, topic: TopicRef<'_>, partition: i32) -> Option<Leader> {
+    pub(super) fn next_leader_hint(
+        &mut self,
+        topic: TopicRef<'_>,
+        partition: i32,
+    ) -> Option<Leader> {
         if !self.is_enabled || !self.shard.metadata().is_shutting_down() {
             return None;
         }
@@ -77,11 +81,11 @@ impl<'a> Leaders<'a> {
         let (log, cluster) = (log.ok()?, self.shard.metadata().cluster());
         let successor = cluster.successor(log)?;
         let LeaderEpoch(epoch) = cluster.partition(log)?.leader_epoch;
-        self.name(successor, LeaderEpoch(epoch.saturating_add(1)))
+        self.hint_for(successor, LeaderEpoch(epoch.saturating_add(1)))
     }
 
     /// Returns the hint for `leader`, unless it lacks the client's listener.
-    fn name(&mut self, leader: BrokerId, epoch: LeaderEpoch) -> Option<Leader> {
+    fn hint_for(&mut self, leader: BrokerId, epoch: LeaderEpoch) -> Option<Leader> {
         let find = || WithoutListener::of(self.shard, self.context);
         if self
             .without_listener

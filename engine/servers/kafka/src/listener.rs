@@ -60,7 +60,7 @@ pub fn serve(shard: &Rc<Shard>, acceptors: Vec<(usize, TcpAcceptor)>) {
     shard.spawn(close_idle(Rc::clone(shard), connections));
     if shard.id().0 == 0 {
         shard.spawn(openness::log_changes(Rc::clone(shard)));
-        shard.spawn(issuer::keep_keys(Rc::clone(shard)));
+        shard.spawn(issuer::maintain_keys(Rc::clone(shard)));
     }
 }
 
@@ -185,7 +185,7 @@ async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcc
             shard.draining().wait().await;
             None
         };
-        match time_slice.awaiting(or(draining, accepted)).await {
+        match time_slice.wait_for(or(draining, accepted)).await {
             Some(Ok(socket)) => admit(&shard, &listener, socket),
             Some(Err(error)) => {
                 millrace_log::warn!(%error, "accepting a Kafka connection failed");
@@ -203,7 +203,7 @@ async fn close_waiting_clients(acceptor: &TcpAcceptor) {
     let mut time_slice = TimeSlice::default();
     loop {
         time_slice.proceed().await;
-        if time_slice.awaiting(acceptor.accept()).await.is_err() {
+        if time_slice.wait_for(acceptor.accept()).await.is_err() {
             sleep(ACCEPT_PAUSE).await;
         }
     }
@@ -266,7 +266,7 @@ pub(crate) async fn take_over(shard: &Rc<Shard>, moving: MovingConnection) {
 
 fn start_connection(shard: &Rc<Shard>, socket: TcpConnection, handoff: Handoff) {
     let metrics = shard.metrics();
-    metrics.raise(Gauge::KafkaConnections, 1);
+    metrics.increase(Gauge::KafkaConnections, 1);
     let connection = Connection::new(shard, socket, handoff);
     let connections = shard.service::<KafkaShard>().connections();
     connections.add(&connection);

@@ -63,9 +63,10 @@ pub(super) async fn list(
                 .as_ref()
                 .map_err(Clone::clone)
                 .and_then(|resolved| resolved.partition(partition.partition_index));
-            let is_double = duplicates.contains(&(topic.name.as_str(), partition.partition_index));
+            let is_duplicate =
+                duplicates.contains(&(topic.name.as_str(), partition.partition_index));
             queries.push(log.and_then(|log| {
-                if is_double {
+                if is_duplicate {
                     let message = "the partition is in the request twice";
                     return Err(Rejection::new(ErrorCode::InvalidRequest, message));
                 }

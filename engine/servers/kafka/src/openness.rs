@@ -109,7 +109,7 @@ fn authenticated(setup: AccessSetup, listener: &KafkaListener) -> Message {
         Mechanism::OauthBearer => setup.has_issuer,
         Mechanism::Plain | Mechanism::Scram(_) => has_passwords,
     };
-    let offered = logins::offered(listener, setup.has_issuer, true).into_iter();
+    let offered = logins::offered_mechanisms(listener, setup.has_issuer, true).into_iter();
     let mut methods: Vec<&str> = offered.filter(is_usable).map(Mechanism::name).collect();
     let accepts_certificates = match listener.protocol {
         ListenerProtocol::Adaptive => setup.has_client_ca,
@@ -131,7 +131,7 @@ fn authenticated(setup: AccessSetup, listener: &KafkaListener) -> Message {
 }
 
 fn unencrypted_secrets(listener: &KafkaListener) -> Option<Message> {
-    let offered = logins::offered(listener, false, false);
+    let offered = logins::offered_mechanisms(listener, false, false);
     let exposed = offered.into_iter().find(|it| it.sends_secret())?;
     (listener.protocol == ListenerProtocol::SaslPlaintext && is_reachable(listener)).then(|| {
         Message::Warning(format!(
@@ -294,7 +294,7 @@ mod tests {
                 mechanisms,
                 ..listener("A", protocol)
             };
-            let offered = logins::offered(&listener, true, false).into_iter();
+            let offered = logins::offered_mechanisms(&listener, true, false).into_iter();
             offered.map(Mechanism::name).collect::<Vec<_>>().join(" ")
         };
         let plain = || Some(vec![Mechanism::Plain]);

@@ -12,10 +12,10 @@ use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
 use millrace_shard::refused_sequences::RejectedSequences;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::exchange::Exchange;
-use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
+use millrace_shard::shard::services::{ListedConnection, Service, ServiceFuture};
 
 use super::appends::Appends;
-use super::connection::{ProduceBuffers, connected};
+use super::connection::{ProduceBuffers, list_connections};
 use super::fetch::Sessions;
 use super::issuer::Issuer;
 use super::large::Listings;
@@ -88,13 +88,14 @@ impl KafkaShard {
 
 impl Service for KafkaShard {
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
-        let is_of_a_user = |change: &Changed| matches!(change, Changed::User(_) | Changed::Tokens);
-        if changes.iter().any(is_of_a_user) {
+        let is_user_change =
+            |change: &Changed| matches!(change, Changed::User(_) | Changed::Tokens);
+        if changes.iter().any(is_user_change) {
             self.connections.close_revoked(&shard.metadata().cluster());
         }
     }
 
-    fn configured(&self, shard: &Rc<Shard>) {
+    fn config_reloaded(&self, shard: &Rc<Shard>) {
         for (listener, settings) in self.listeners.iter().zip(shard.config().kafka_listeners()) {
             listener.configure(settings);
         }
@@ -122,8 +123,11 @@ impl Service for KafkaShard {
         self.is_overdraft_awaited()
     }
 
-    fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
-        Box::pin(connected(shard))
+    fn list_connections<'a>(
+        &'a self,
+        shard: &'a Rc<Shard>,
+    ) -> ServiceFuture<'a, Vec<ListedConnection>> {
+        Box::pin(list_connections(shard))
     }
 
     fn pushed_client_metrics(&self) -> Vec<ClientEntry> {
@@ -156,7 +160,7 @@ impl KafkaShard {
     /// Returns a buffer for a frame of `len` bytes. Reuses the previous buffer if it is free,
     /// because it is still in the CPU cache. A much larger buffer is not reused: a short request
     /// may wait for a long time and is charged only for its length.
-    pub(crate) fn frame_memory(&self, len: usize) -> BytesMut {
+    pub(crate) fn frame_buffer(&self, len: usize) -> BytesMut {
         let capacity = len.next_multiple_of(PAGE);
         match self.last_frame.take().try_into_mut() {
             Ok(mut last) if (len..=2 * capacity).contains(&last.capacity()) => {

@@ -232,7 +232,7 @@ pub(super) async fn write_markers(
     context: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
-    let markers = request.markers.iter().map(to_write).collect();
+    let markers = request.markers.iter().map(marker_from_wire).collect();
     let written = transactions::write_markers(shard, &context.caller(), markers).await;
     let markers = request.markers.into_iter().zip(written);
     let markers = markers.map(|(marker, codes)| {
@@ -260,7 +260,7 @@ pub(super) async fn write_markers(
     }
 }
 
-fn to_write(marker: &WritableTxnMarker) -> MarkerToWrite {
+fn marker_from_wire(marker: &WritableTxnMarker) -> MarkerToWrite {
     let partitions = marker.topics.iter().map(|topic| TopicPartitions {
         topic: topic.name.clone(),
         // Map a negative index to `u32::MAX`, which does not exist either.

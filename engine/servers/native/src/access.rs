@@ -72,10 +72,10 @@ pub(super) async fn respond(
                 principal: &principal,
                 address: address.unwrap_or(caller.address),
             };
-            let with = Resource { kind, name: &name };
-            let explanation = rules::explain(shard, caller, subject, operation, with)?;
-            let rules_hold = shard.access().rules().is_some();
-            AccessTold::Explained(explanation_to_wire(explanation, rules_hold))
+            let target = Resource { kind, name: &name };
+            let explanation = rules::explain(shard, caller, subject, operation, target)?;
+            let enforces_acls = shard.access().rules().is_some();
+            AccessTold::Explained(explanation_to_wire(explanation, enforces_acls))
         }
     };
     Ok(Response::Access(Box::new(response)))
@@ -83,9 +83,9 @@ pub(super) async fn respond(
 
 fn list(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<UserEntry>, Rejection> {
     let entry = |name: String| {
-        let logins = users::logins(shard, caller, &name)?;
+        let credentials = users::credential_parameters(shard, caller, &name)?;
         Ok(UserEntry {
-            mechanisms: logins.iter().map(|it| it.mechanism.number()).collect(),
+            mechanisms: credentials.iter().map(|it| it.mechanism.number()).collect(),
             is_super_user: users::is_super_user(shard, &name),
             name,
         })

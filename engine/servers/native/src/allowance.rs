@@ -34,7 +34,7 @@ impl StreamLimit {
     }
 
     /// Counts an accepted stream, and raises the limit if half of it is in use.
-    pub(super) fn opened(&mut self, connection: &Connection) -> OpenStream {
+    pub(super) fn count_stream(&mut self, connection: &Connection) -> OpenStream {
         self.open.set(self.open.get() + 1);
         if self.open.get() >= self.limit / 2 && self.limit < MAX_STREAMS {
             self.limit = (self.limit * GROWTH).min(MAX_STREAMS);

@@ -30,7 +30,7 @@ use super::connections::NativeConnection;
 use super::stream::AbortReason;
 
 /// How long a request waits for a starting broker to be secured: well below client timeouts.
-const SECURING_TIME: Duration = Duration::from_secs(1);
+const SECURED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The identity of a stream's client and the ACLs that currently apply to it.
 pub(super) struct CallerState {
@@ -75,8 +75,10 @@ impl CallerState {
 
 /// Returns whether the client must still authenticate.
 pub(super) fn is_unauthenticated(shard: &Shard, connection: &NativeConnection) -> bool {
-    let has_proof = connection.broker().is_some() || connection.login().user().is_some();
-    shard.access().requires_logins() && !has_proof && !is_trusted(shard, connection.address())
+    let is_authenticated = connection.broker().is_some() || connection.login().user().is_some();
+    shard.access().requires_logins()
+        && !is_authenticated
+        && !is_trusted(shard, connection.address())
 }
 
 /// Returns the ACLs that apply to a caller, or `None` if everything is allowed.
@@ -116,7 +118,7 @@ pub(super) async fn check_secured(shard: &Rc<Shard>) -> Result<(), Rejection> {
     if is_secured(shard) {
         return Ok(());
     }
-    Box::pin(or(wait_until_secured(shard), sleep(SECURING_TIME))).await;
+    Box::pin(or(wait_until_secured(shard), sleep(SECURED_TIMEOUT))).await;
     missing_security(shard).map_or(Ok(()), |missing| {
         let message = format!("{missing}; try another broker or retry later");
         Err(Rejection::new(ErrorCode::NotLeaderOrFollower, message))
@@ -145,7 +147,7 @@ impl StreamPermission<'_> {
         if let Some(id) = self.transactional_id {
             caller.authorize(Operation::Write, Resource::transactional_id(id))?;
         }
-        names::may_use(shard, caller, self.operation, self.topic)
+        names::authorize_topic(shard, caller, self.operation, self.topic)
     }
 
     /// Resolves when the caller loses this permission.

@@ -73,11 +73,11 @@ async fn change(
         ClusterAsk::Pin { topic, pinned } => pins::set(shard, caller, topic, pinned).await,
         ClusterAsk::ElectPreferred { logs } => {
             let elected = cluster::elect(shard, caller, ElectionKind::Preferred, &logs).await;
-            let is_needless =
+            let is_not_needed =
                 |rejection: &Rejection| rejection.code == ErrorCode::ElectionNotNeeded;
             let mut rejected = elected.into_iter().filter_map(Result::err);
             rejected
-                .find(|rejection| !is_needless(rejection))
+                .find(|rejection| !is_not_needed(rejection))
                 .map_or(Ok(()), Err)
         }
         ClusterAsk::Describe | ClusterAsk::Voters | ClusterAsk::Compare => Ok(()),
@@ -141,7 +141,7 @@ async fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescriptio
     let membership = &quorum.membership;
     let voters = membership.voters.iter().map(member(true));
     let learners = membership.learners.iter().map(member(false));
-    let (partitions, unhealthy) = inspect(shard, &cluster).await;
+    let (partitions, unhealthy) = partition_health(shard, &cluster).await;
     let mut brokers = broker_statuses(&cluster, &cluster_summary(shard, &cluster).await);
     if shard.check_joined().is_err() {
         // The image is from an earlier broker epoch, in which this broker was active.
@@ -183,7 +183,10 @@ fn broker_statuses(cluster: &Cluster, summary: &ClusterSummary) -> Vec<BrokerSta
         .collect()
 }
 
-async fn inspect(shard: &Shard, cluster: &Cluster) -> (PartitionCounts, Vec<TroubledPartition>) {
+async fn partition_health(
+    shard: &Shard,
+    cluster: &Cluster,
+) -> (PartitionCounts, Vec<TroubledPartition>) {
     let mut pace = shard.pace();
     let mut counts = PartitionCounts::default();
     let mut unhealthy = Vec::new();

@@ -18,7 +18,7 @@ use millrace_shard::clock;
 use millrace_shard::metrics::{Counter, ShardMetrics};
 use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
+use millrace_shard::shard::services::{ListedConnection, Service, ServiceFuture};
 use millrace_wire::{GroupHeartbeat, GroupRequest, Request};
 
 use super::login::{self, Login};
@@ -61,14 +61,14 @@ pub(super) struct NativeConnection {
 impl Service for NativeConnections {
     /// Closes the connections of deleted users.
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
-        let is_of_a_user = |change: &Changed| matches!(change, Changed::User(_));
-        if changes.iter().any(is_of_a_user) {
+        let is_user_change = |change: &Changed| matches!(change, Changed::User(_));
+        if changes.iter().any(is_user_change) {
             self.close_revoked(shard);
         }
     }
 
     /// Closes the connections of users that were removed from the JAAS configuration.
-    fn configured(&self, shard: &Rc<Shard>) {
+    fn config_reloaded(&self, shard: &Rc<Shard>) {
         self.close_revoked(shard);
     }
 
@@ -101,7 +101,10 @@ impl Service for NativeConnections {
         })
     }
 
-    fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
+    fn list_connections<'a>(
+        &'a self,
+        shard: &'a Rc<Shard>,
+    ) -> ServiceFuture<'a, Vec<ListedConnection>> {
         Box::pin(self.describe(shard))
     }
 }
@@ -157,7 +160,7 @@ impl NativeConnections {
     }
 
     /// Lists all connections.
-    async fn describe(&self, shard: &Shard) -> Vec<Connected> {
+    async fn describe(&self, shard: &Shard) -> Vec<ListedConnection> {
         let (mut entries, mut time_slice) = (Vec::new(), TimeSlice::default());
         for connection in self.live_connections() {
             if let Some(connection) = connection.upgrade() {
@@ -203,7 +206,7 @@ impl NativeConnection {
     }
 
     /// Records that a stream's opening message has arrived, or that the stream was abandoned.
-    pub(super) fn stream_opened(&self) {
+    pub(super) fn on_opening_finished(&self) {
         self.opening.set(self.opening.get() - 1);
         self.opened.notify();
     }
@@ -230,10 +233,10 @@ impl NativeConnection {
     }
 
     /// Records the client id and group from a request.
-    pub(super) fn note(&self, request: &Request) {
-        let short = |text: &str| -> String { text.chars().take(MAX_NAME_CHARS).collect() };
+    pub(super) fn record_request(&self, request: &Request) {
+        let truncate = |text: &str| -> String { text.chars().take(MAX_NAME_CHARS).collect() };
         if let Request::Introduce { client_id } = request {
-            self.client_id.replace(Some(short(client_id).into()));
+            self.client_id.replace(Some(truncate(client_id).into()));
         }
         let Request::Group(request) = request else {
             return;
@@ -253,7 +256,7 @@ impl NativeConnection {
         let mut member = self.member.borrow_mut();
         if !member.as_ref().is_some_and(is_known) {
             // A negative epoch means that the member is leaving.
-            *member = Some((short(client_id), (*epoch >= 0).then(|| short(group))));
+            *member = Some((truncate(client_id), (*epoch >= 0).then(|| truncate(group))));
         }
     }
 
@@ -281,7 +284,7 @@ impl NativeConnection {
         );
     }
 
-    fn describe(&self, shard: &Shard) -> Connected {
+    fn describe(&self, shard: &Shard) -> ListedConnection {
         let now = millrace_runtime::now();
         self.sample_activity(now);
         let stats = self.connection.stats();
@@ -289,7 +292,7 @@ impl NativeConnection {
         let (client_id, group) = member.clone().unzip();
         let client_id = client_id.or_else(|| self.client_id().map(|id| id.to_string()));
         let seconds = |since| now.saturating_duration_since(since).as_secs_f64();
-        Connected {
+        ListedConnection {
             id: self.connection.stable_id(),
             entry: ConnectionEntry {
                 protocol: "native".to_owned(),

@@ -19,7 +19,7 @@ use futures_lite::future::or;
 use millrace_model::{ErrorCode, Offset};
 use millrace_net::transport::SendStream;
 use millrace_operations::operations::Caller;
-use millrace_operations::operations::fetch::{self, Cursor, Opened};
+use millrace_operations::operations::fetch::{self, Cursor, CursorStart};
 use millrace_operations::operations::names::{Operation, reject_companion};
 use millrace_operations::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use millrace_operations::operations::records::Position;
@@ -44,7 +44,7 @@ pub(super) const RUN_LEN: usize = 256 << 10;
 
 /// Time allowed for delivery before a stream is reset. A reset discards all unread data, but the
 /// records before an error are valid. A slower client fetches them again from its position.
-const DELIVERY: Duration = Duration::from_millis(250);
+const RESET_DELAY: Duration = Duration::from_millis(250);
 
 /// The kinds of consume streams and their read options.
 const KINDS: [(StreamKind, ReadSource, Isolation); 4] = [
@@ -71,7 +71,7 @@ const KINDS: [(StreamKind, ReadSource, Isolation); 4] = [
 ];
 
 /// Returns the read options for a kind of consume stream.
-fn reading(kind: StreamKind) -> ConsumeOptions {
+fn read_options(kind: StreamKind) -> ConsumeOptions {
     let found = KINDS
         .into_iter()
         .find(|(entry_kind, ..)| *entry_kind == kind);
@@ -98,27 +98,27 @@ pub(super) async fn serve(
     mut incoming: Incoming,
     mut send: SendStream,
 ) {
-    let source = match open_source(&shard, open, reading(kind)).await {
+    let source = match open_source(&shard, open, read_options(kind)).await {
         Ok(source) => source,
         Err(rejection) => {
             incoming.stop(rejection.code);
             return reject(&mut send, rejection).await;
         }
     };
-    shard.metrics().raise(Gauge::ConsumeStreams, 1);
+    shard.metrics().increase(Gauge::ConsumeStreams, 1);
     let budget = incoming.budgets.unsent_frames.take();
     let delivery = budget.map(|budget| Delivery::new(&shard, budget, open.log));
-    let ending = serve_from(&shard, source, kind, delivery, &quota, &mut send);
+    let reason = serve_from(&shard, source, kind, delivery, &quota, &mut send);
     let permission = required_permission(&open);
     // Permissions are polled first, so that no record follows a revocation.
-    let ending = or(permission.lost(&shard, &caller), ending).await;
+    let reason = or(permission.lost(&shard, &caller), reason).await;
     shard.metrics().decrease(Gauge::ConsumeStreams, 1);
-    match ending {
+    match reason {
         AbortReason::Reset(code) => {
             let disconnected = async {
                 let _ = send.stopped().await;
             };
-            or(disconnected, sleep(DELIVERY)).await;
+            or(disconnected, sleep(RESET_DELAY)).await;
             reset(&mut send, code);
         }
         AbortReason::Drain => finish(&mut send).await,
@@ -135,17 +135,17 @@ enum Source {
 async fn open_source(
     shard: &Rc<Shard>,
     open: ConsumeOpen,
-    reads: ConsumeOptions,
+    options: ConsumeOptions,
 ) -> Result<Source, Rejection> {
     reject_companion(open.log)?;
     if shard.owns(open.log) {
         shard.metrics().count(Counter::StreamsOwned);
-        let partition = reads.source.replica(shard, open.log).await?;
-        let opened = resolve(&partition, open.from, reads, true).await?;
+        let partition = options.source.replica(shard, open.log).await?;
+        let opened = resolve(&partition, open.from, options, true).await?;
         return Ok(Source::Local(partition, opened));
     }
     shard.metrics().count(Counter::StreamsForeign);
-    let (link, opened) = forward::ConsumeLink::open(shard, open, reads).await?;
+    let (link, opened) = forward::ConsumeLink::open(shard, open, options).await?;
     Ok(Source::Forwarded(link, opened))
 }
 
@@ -158,14 +158,21 @@ async fn serve_from(
     send: &mut SendStream,
 ) -> AbortReason {
     let (Source::Local(_, opened) | Source::Forwarded(_, opened)) = &source;
-    if let Err(ending) = send_message(send, kind, opened).await {
-        return ending;
+    if let Err(reason) = send_message(send, kind, opened).await {
+        return reason;
     }
     let work = async {
         match &source {
             Source::Local(partition, opened) => {
                 let mut sink = QuicSink::new(send, quota, delivery);
-                push(shard, partition, opened.start, reading(kind), &mut sink).await
+                push(
+                    shard,
+                    partition,
+                    opened.start,
+                    read_options(kind),
+                    &mut sink,
+                )
+                .await
             }
             Source::Forwarded(link, _) => {
                 let evicted = async {
@@ -195,7 +202,7 @@ async fn relay(
             Err(AbortReason::Disconnected)
         };
         let next = async {
-            let run = link.run().await;
+            let run = link.next_frames().await;
             quota.wait_for_quota().await;
             run.map_err(AbortReason::Reset)
         };
@@ -209,14 +216,14 @@ async fn relay(
 pub(super) async fn resolve(
     partition: &Partition,
     from: OffsetSpec,
-    reads: ConsumeOptions,
+    options: ConsumeOptions,
     on_owning_shard: bool,
 ) -> Result<ConsumeOpened, Rejection> {
-    let Opened {
+    let CursorStart {
         start,
         log_start,
         end,
-    } = fetch::open(partition, position(from), reads).await?;
+    } = fetch::open(partition, position(from), options).await?;
     Ok(ConsumeOpened {
         start,
         log_start,
@@ -256,13 +263,18 @@ pub(super) async fn push(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
     start: Offset,
-    reads: ConsumeOptions,
+    options: ConsumeOptions,
     sink: &mut impl FrameSink,
 ) -> Result<(), AbortReason> {
     let pushing = async {
-        let mut cursor = Cursor::new(shard, partition, start, reads);
+        let mut cursor = Cursor::new(shard, partition, start, options);
         loop {
-            let readable = async { cursor.readable().await.map_err(AbortReason::Reset) };
+            let readable = async {
+                cursor
+                    .wait_until_readable()
+                    .await
+                    .map_err(AbortReason::Reset)
+            };
             let closed = async {
                 sink.closed().await;
                 Err(AbortReason::Disconnected)
@@ -275,7 +287,7 @@ pub(super) async fn push(
             }
         }
     };
-    let ended = async { Err(AbortReason::Reset(partition.ended().await)) };
+    let ended = async { Err(AbortReason::Reset(partition.closed().await)) };
     or(ended, pushing).await
 }
 

@@ -42,13 +42,13 @@ use super::transactions;
 pub(super) async fn serve(
     shard: Rc<Shard>,
     caller: Caller<'_>,
-    from: &NativeConnection,
+    connection: &NativeConnection,
     request: Request,
     send: SendStream,
 ) {
     let response = match caller.broker().and_then(|_| legacy::decode(&request)) {
         Some(request) => super::peers::respond(&shard, &caller, request).await,
-        None => handle_request(&shard, &caller, from, request).await,
+        None => handle_request(&shard, &caller, connection, request).await,
     };
     respond(&shard, response, send).await;
 }
@@ -113,7 +113,7 @@ fn item_count(response: &Response) -> usize {
 async fn handle_request(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    from: &NativeConnection,
+    connection: &NativeConnection,
     request: Request,
 ) -> Result<Response, Rejection> {
     match request {
@@ -197,7 +197,7 @@ async fn handle_request(
                 LogRequest::Scrub { .. } => {
                     caller.authorize(Operation::Alter, Resource::CLUSTER)?
                 }
-                _ if caller.broker().is_none() => return Err(super::peers::no_broker()),
+                _ if caller.broker().is_none() => return Err(super::peers::not_a_broker()),
                 LogRequest::Describe(_) | LogRequest::Read { .. } => {}
             }
             let response = recovery::respond(shard, *request).await?;
@@ -205,7 +205,12 @@ async fn handle_request(
         }
         Request::Access(requested) => access::respond(shard, caller, *requested).await,
         // Login state belongs to the connection.
-        Request::Login(message) => from.login().step(shard, from.connection(), &message).await,
+        Request::Login(message) => {
+            connection
+                .login()
+                .step(shard, connection.connection(), &message)
+                .await
+        }
         // The connection has already recorded the client id.
         Request::Introduce { .. } => Ok(Response::Done),
         Request::Relay(relayed) if caller.broker().is_some() => shard.relay(*relayed).await,
@@ -222,7 +227,7 @@ async fn handle_request(
         Request::Peer(_)
         | Request::Relay(_)
         | Request::DeadLetters(_)
-        | Request::AppendLetters(_) => Err(super::peers::no_broker()),
+        | Request::AppendLetters(_) => Err(super::peers::not_a_broker()),
     }
 }
 

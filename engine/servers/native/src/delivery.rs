@@ -65,9 +65,9 @@ struct PartialFrame {
 }
 
 impl Delivery {
-    pub(super) fn new(shard: &Shard, of_connection: MemoryBudget, log: LogId) -> Self {
+    pub(super) fn new(shard: &Shard, connection_memory: MemoryBudget, log: LogId) -> Self {
         Self {
-            budgets: [of_connection, shard.responses().clone()],
+            budgets: [connection_memory, shard.responses().clone()],
             checksum_seed: log.checksum_seed(),
             expected: RUN_LEN,
             hold_time: MIN_HOLD,
@@ -82,10 +82,10 @@ impl Delivery {
         send: &mut SendStream,
         quota: &QuotaMeter,
     ) -> Result<(), AbortReason> {
-        let [of_connection, of_shard] = &self.budgets;
+        let [connection_memory, shard_memory] = &self.budgets;
         let mut memory = [
-            self.acquire(of_connection).await,
-            self.acquire(of_shard).await,
+            self.acquire(connection_memory).await,
+            self.acquire(shard_memory).await,
         ];
         let runs = cursor.next(RUN_LEN).await.map_err(AbortReason::Reset)?;
         let len: usize = runs.iter().map(|run| run.range.len()).sum();

@@ -17,7 +17,7 @@ pub(crate) struct FrameSplitter {
 }
 
 impl FrameSplitter {
-    /// Creates a cutter for the log with this checksum seed. `buffered` holds the bytes that followed
+    /// Creates a splitter for the log with this checksum seed. `buffered` holds the bytes that followed
     /// the stream's opening message.
     pub(crate) fn new(buffered: ChunkQueue, seed: u32) -> Self {
         Self {
@@ -105,42 +105,42 @@ mod tests {
     fn frames_are_parsed_from_chunks_of_any_size() {
         let bytes = [frame(100), frame(61), frame(1_000)].concat();
         for chunk_len in [1, 7, 64, 100, bytes.len()] {
-            let mut cutter = FrameSplitter::new(ChunkQueue::default(), SEED);
-            let mut cut = Vec::new();
+            let mut splitter = FrameSplitter::new(ChunkQueue::default(), SEED);
+            let mut frames = Vec::new();
             for chunk in bytes.chunks(chunk_len) {
-                cutter.push(Bytes::copy_from_slice(chunk));
-                while let Some(header) = cutter.header().unwrap()
-                    && let Some(frame) = cutter.take(header.len())
+                splitter.push(Bytes::copy_from_slice(chunk));
+                while let Some(header) = splitter.header().unwrap()
+                    && let Some(frame) = splitter.take(header.len())
                 {
-                    cut.push(frame.concat());
+                    frames.push(frame.concat());
                 }
             }
-            assert_eq!(cut.concat(), bytes);
-            assert_eq!(cut.len(), 3);
-            assert!(cutter.is_between_frames());
+            assert_eq!(frames.concat(), bytes);
+            assert_eq!(frames.len(), 3);
+            assert!(splitter.is_between_frames());
         }
     }
 
     #[test]
     fn a_skipped_frame_leaves_the_next_intact() {
         let (skipped, next_frame) = (frame(500), frame(61));
-        let mut cutter = FrameSplitter::new(ChunkQueue::default(), SEED);
-        cutter.push(Bytes::copy_from_slice(&skipped[..100]));
-        let header = cutter.header().unwrap().unwrap();
-        cutter.skip(header.len());
-        assert!(cutter.header().unwrap().is_none());
-        assert!(!cutter.is_between_frames());
-        cutter.push([&skipped[100..], &next_frame].concat().into());
-        let header = cutter.header().unwrap().unwrap();
-        assert_eq!(cutter.take(header.len()).unwrap().concat(), next_frame);
+        let mut splitter = FrameSplitter::new(ChunkQueue::default(), SEED);
+        splitter.push(Bytes::copy_from_slice(&skipped[..100]));
+        let header = splitter.header().unwrap().unwrap();
+        splitter.skip(header.len());
+        assert!(splitter.header().unwrap().is_none());
+        assert!(!splitter.is_between_frames());
+        splitter.push([&skipped[100..], &next_frame].concat().into());
+        let header = splitter.header().unwrap().unwrap();
+        assert_eq!(splitter.take(header.len()).unwrap().concat(), next_frame);
     }
 
     #[test]
     fn a_broken_header_is_an_error() {
         let mut bytes = frame(100);
         bytes[20] ^= 1;
-        let mut cutter = FrameSplitter::new(ChunkQueue::default(), SEED);
-        cutter.push(bytes.into());
-        assert!(cutter.header().is_err());
+        let mut splitter = FrameSplitter::new(ChunkQueue::default(), SEED);
+        splitter.push(bytes.into());
+        assert!(splitter.header().is_err());
     }
 }

@@ -77,18 +77,18 @@ async fn accept_connections(shard: Rc<Shard>, endpoint: ShardEndpoint) {
 }
 
 async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
-    shard.metrics().raise(Gauge::Connections, 1);
+    shard.metrics().increase(Gauge::Connections, 1);
     let budgets = ConnectionBudgets::new(&shard);
-    let mut allowance = StreamLimit::new();
-    let proven = shard
+    let mut stream_limit = StreamLimit::new();
+    let authenticated_broker = shard
         .peers()
         .and_then(|peers| peers.authenticated_broker(&connection));
-    if proven.is_some() {
+    if authenticated_broker.is_some() {
         windows::widen_for_peer(&connection);
     }
     let state = shard
         .service::<NativeConnections>()
-        .add(&connection, proven);
+        .add(&connection, authenticated_broker);
     while let Ok((send, recv)) = connection.accept_bi().await {
         if shard.draining().raised().is_some() {
             reject_early(send, recv, ErrorCode::NotLeaderOrFollower);
@@ -101,7 +101,7 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
         if callers::is_unauthenticated(&shard, &state) {
             state.wait_for_stream_slot().await;
         }
-        let stream_guard = allowance.opened(&connection);
+        let stream_guard = stream_limit.count_stream(&connection);
         state.on_stream_opened();
         let state = Rc::clone(&state);
         let (serving_shard, budgets) = (Rc::clone(&shard), budgets.clone());
@@ -126,13 +126,13 @@ fn reject_early(mut send: SendStream, mut recv: RecvStream, code: ErrorCode) {
 /// twice.
 async fn serve_stream(
     shard: Rc<Shard>,
-    known: &NativeConnection,
+    connection: &NativeConnection,
     mut send: SendStream,
     recv: RecvStream,
     budgets: ConnectionBudgets,
 ) {
-    let mut incoming = Incoming::new(&shard, known.connection(), recv, budgets);
-    let is_unauthenticated = callers::is_unauthenticated(&shard, known);
+    let mut incoming = Incoming::new(&shard, connection.connection(), recv, budgets);
+    let is_unauthenticated = callers::is_unauthenticated(&shard, connection);
     let timeout = async {
         match is_unauthenticated {
             true => sleep(UNAUTHENTICATED_TIMEOUT).await,
@@ -143,13 +143,13 @@ async fn serve_stream(
         )))
     };
     let opened = or(open(&mut incoming, is_unauthenticated), timeout).await;
-    known.stream_opened();
+    connection.on_opening_finished();
     let opened = match opened {
         Ok(opened) => opened,
         Err(error) => return fail(error, &mut incoming, &mut send).await,
     };
     if opened.needs_current_metadata()
-        && let Err(rejection) = match known.broker() {
+        && let Err(rejection) = match connection.broker() {
             Some(_) => shard.check_joined(),
             None => callers::check_secured(&shard).await,
         }
@@ -158,7 +158,7 @@ async fn serve_stream(
         return reject(&mut send, rejection).await;
     }
     // Look up permissions only now: they may be revoked while the opening message is awaited.
-    let state = CallerState::of(&shard, known);
+    let state = CallerState::of(&shard, connection);
     let caller = state.caller();
     if let Err(rejection) = shard.check_joined()
         && opened.alters_cluster()
@@ -181,8 +181,8 @@ async fn serve_stream(
                 named(Work::Peers, Box::pin(responding)).await;
             }
             (request, _) => {
-                known.note(&request);
-                let responding = control::serve(shard, caller, known, request, send);
+                connection.record_request(&request);
+                let responding = control::serve(shard, caller, connection, request, send);
                 named(Work::Control, Box::pin(responding)).await;
             }
         },
@@ -195,18 +195,18 @@ async fn serve_stream(
         }
         Opened::Produce((open, buffered)) => {
             let activity = Work::Produce.on(open.log());
-            let quota = QuotaMeter::of(&shard, known, &caller, Direction::In);
+            let quota = QuotaMeter::of(&shard, connection, &caller, Direction::In);
             let serving = produce::serve(shard, caller, quota, open, incoming, send, buffered);
             named(activity, Box::pin(serving)).await;
         }
         Opened::Consume((open, _), kind) => {
             let activity = Work::Consume.on(open.log);
-            let quota = QuotaMeter::of(&shard, known, &caller, Direction::Out);
+            let quota = QuotaMeter::of(&shard, connection, &caller, Direction::Out);
             let serving = consume::serve(shard, caller, quota, open, kind, incoming, send);
             named(activity, Box::pin(serving)).await;
         }
         Opened::Queue((open, buffered)) => {
-            let serving = share_session::serve(shard, known, open, incoming, send, buffered);
+            let serving = share_session::serve(shard, connection, open, incoming, send, buffered);
             named(Work::Consume, Box::pin(serving)).await;
         }
         Opened::Quorum((open, buffered)) => {
@@ -219,14 +219,15 @@ async fn serve_stream(
             }
         }
         Opened::ReplicaRoute((route, buffered)) => {
-            let serving = replication::serve_routed(shard, known, route, incoming, send, buffered);
+            let serving =
+                replication::serve_routed(shard, connection, route, incoming, send, buffered);
             named(Work::Peers, Box::pin(serving)).await;
         }
         Opened::Replicate((open, buffered)) => {
             match peers::admit(&shard, caller.broker(), open.cluster, open.broker) {
                 Ok(()) => {
                     let loss = packet_loss::LossReports::default();
-                    let recv = loss.measure(incoming.stream, known.connection(), open.broker);
+                    let recv = loss.measure(incoming.stream, connection.connection(), open.broker);
                     let serving =
                         replication::serve(shard, open, loss.deliver(recv), send, buffered);
                     named(Work::Peers, Box::pin(serving)).await;

@@ -11,7 +11,7 @@ use std::time::Instant;
 use millrace_model::ErrorCode;
 use millrace_net::transport::Connection;
 use millrace_operations::operations::Protocol;
-use millrace_operations::operations::logins::{self, Logins, NoLogin};
+use millrace_operations::operations::logins::{self, LoginError, Logins};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_security::Principal;
@@ -112,7 +112,7 @@ impl Login {
             State::Challenged(login) => {
                 let mechanism = Mechanism::Scram(login.mechanism()).name();
                 let result = self.finish(shard, &login, message).await?;
-                (Some(login.claimed().to_owned()), mechanism, result)
+                (Some(login.claimed_user().to_owned()), mechanism, result)
             }
             before => {
                 self.0.replace(before);
@@ -130,13 +130,13 @@ impl Login {
         match result {
             Ok(response) => {
                 if self.user().is_some() {
-                    shard.audit().logged_in(attempt);
+                    shard.audit().record_login(attempt);
                     self.close_on_expiry(shard, connection);
                 }
                 Ok(Response::Login(Box::new(response)))
             }
             Err(failure) => {
-                shard.audit().login_rejected(attempt, &failure);
+                shard.audit().record_failed_login(attempt, &failure);
                 sleep(logins::REJECTION_DELAY).await;
                 let message = "invalid user name or password";
                 Err(Rejection::new(ErrorCode::SaslAuthenticationFailed, message))
@@ -173,8 +173,8 @@ impl Login {
     ) -> Result<Result<LoginAnswer, LoginFailure>, Rejection> {
         let (user, source) = match verify(shard, login, message).await {
             Ok(verified) => verified,
-            Err(NoLogin::Rejected(failure)) => return Ok(Err(failure)),
-            Err(NoLogin::Unverified(error)) => return Err(unverifiable(&error)),
+            Err(LoginError::Rejected(failure)) => return Ok(Err(failure)),
+            Err(LoginError::Unverified(error)) => return Err(unverifiable(&error)),
         };
         let lifetime = logins::lifetime(&shard.config());
         self.0.replace(State::Authenticated {
@@ -213,7 +213,7 @@ async fn verify(
     shard: &Shard,
     login: &BoundLogin,
     message: &[u8],
-) -> Result<(BoundUser, UserSource), NoLogin> {
+) -> Result<(BoundUser, UserSource), LoginError> {
     let stored = login.finish(message, &shard.metadata().cluster());
     let check = match stored {
         Ok(user) => return Ok((user, UserSource::Cluster)),

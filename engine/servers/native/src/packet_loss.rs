@@ -38,7 +38,7 @@ impl LossReports {
             stream,
             connection: connection.clone(),
             follower,
-            sampled: now(),
+            sampled_at: now(),
             samples: Samples::default(),
             reports: self.clone(),
         }
@@ -58,7 +58,7 @@ pub(super) struct MeasuredStream {
     stream: RecvStream,
     connection: Connection,
     follower: BrokerId,
-    sampled: Instant,
+    sampled_at: Instant,
     samples: Samples,
     reports: LossReports,
 }
@@ -66,8 +66,8 @@ pub(super) struct MeasuredStream {
 impl Incoming for MeasuredStream {
     async fn chunk(&mut self) -> Result<Bytes, StreamEnded> {
         let chunk = self.stream.chunk().await;
-        if elapsed(self.sampled) >= SAMPLE_TIME {
-            self.sampled = now();
+        if elapsed(self.sampled_at) >= SAMPLE_TIME {
+            self.sampled_at = now();
             let path = self.connection.stats().path;
             if self.samples.add(path.sent_packets, path.lost_packets) {
                 self.reports.0.store(true, Ordering::Relaxed);

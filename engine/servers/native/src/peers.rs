@@ -26,31 +26,34 @@ use super::stream::{AbortReason, Incoming, finish, reject, reset, send_message, 
 /// The connection is not from a broker of this cluster, or is from a different broker.
 pub(super) fn admit(
     shard: &Shard,
-    proven: Option<BrokerId>,
+    authenticated: Option<BrokerId>,
     cluster: ClusterId,
     broker: BrokerId,
 ) -> Result<(), Rejection> {
     let local_cluster = shard.peers().map(|peers| peers.cluster());
-    if proven.is_some() && local_cluster.is_some_and(|local_cluster| local_cluster != cluster) {
+    if authenticated.is_some()
+        && local_cluster.is_some_and(|local_cluster| local_cluster != cluster)
+    {
         let message = format!("this broker does not belong to cluster {cluster}");
         return Err(Rejection::new(ErrorCode::InconsistentClusterId, message));
     }
-    match proven {
-        Some(proven) if proven == broker => Ok(()),
-        Some(proven) => {
-            let message =
-                format!("the connection is authenticated as broker {proven}, not broker {broker}");
+    match authenticated {
+        Some(authenticated) if authenticated == broker => Ok(()),
+        Some(authenticated) => {
+            let message = format!(
+                "the connection is authenticated as broker {authenticated}, not broker {broker}"
+            );
             Err(Rejection::new(
                 ErrorCode::ClusterAuthorizationFailed,
                 message,
             ))
         }
-        None => Err(no_broker()),
+        None => Err(not_a_broker()),
     }
 }
 
 /// Returns the error for a caller that is not a broker of this cluster.
-pub(super) fn no_broker() -> Rejection {
+pub(super) fn not_a_broker() -> Rejection {
     Rejection::new(
         ErrorCode::ClusterAuthorizationFailed,
         "only a broker of this cluster, authenticated by certificate, may send this request",
@@ -63,7 +66,7 @@ pub(super) async fn respond(
     caller: &Caller<'_>,
     request: InterBrokerRequest,
 ) -> Result<Response, Rejection> {
-    caller.broker().ok_or_else(no_broker)?;
+    caller.broker().ok_or_else(not_a_broker)?;
     inter_broker_apis::dispatch(shard, request)
         .await
         .map(Response::Text)
@@ -112,7 +115,7 @@ async fn receive(
         // A started message must make progress; between messages the peer may be idle indefinitely.
         match reader.is_within_message() {
             true => incoming.watch.begin_once(),
-            false => incoming.watch.done(),
+            false => incoming.watch.finish(),
         }
         match incoming.chunk().await? {
             Some(chunk) => reader.push(chunk),

@@ -34,7 +34,8 @@ use millrace_shard::lockstep::Lockstep;
 use millrace_shard::metrics::{Counter, Gauge, ShardMetrics, SlowBatch};
 use millrace_shard::notice::Signal;
 use millrace_shard::partition::{
-    BatchInput, Partition, ProducedBatch, ValidationSampler, checked, nanos, stamp_of_frame,
+    BatchInput, Partition, ProducedBatch, ValidationSampler, nanos, split_check_result,
+    stamp_of_frame,
 };
 use millrace_shard::shard::Shard;
 use millrace_shard::stall::{HeldMemory, Watch};
@@ -154,12 +155,12 @@ pub(super) async fn serve(
         return;
     }
     let StreamRequest { open, transaction } = &requested;
-    shard.metrics().raise(Gauge::ProduceStreams, 1);
+    shard.metrics().increase(Gauge::ProduceStreams, 1);
     let stream = Rc::new(Stream::default());
     let reader = Reader {
         shard: &shard,
         log: open.log,
-        acks: replicas(open.acks),
+        acks: required_acks(open.acks),
         transaction: transaction.as_ref(),
         authorization: (&caller, requested.required_permission()),
         stream: &stream,
@@ -168,7 +169,7 @@ pub(super) async fn serve(
         max_batch_len: opened.max_message_bytes,
         may_reset: open.acks != Acks::None,
         time_slice: TimeSlice::default(),
-        client: ValidationSampler::default(),
+        sampler: ValidationSampler::default(),
         quota,
         incoming: &mut incoming,
     };
@@ -207,13 +208,13 @@ async fn open_destination(
     }
     shard.metrics().count(Counter::StreamsForeign);
     let transaction = requested.transaction.clone();
-    let link = forward::ProduceLink::open(shard, log, replicas(acks), transaction).await?;
+    let link = forward::ProduceLink::open(shard, log, required_acks(acks), transaction).await?;
     Ok((Destination::Forwarded(link), opened))
 }
 
 /// Returns the replicas that must have a batch before it is acknowledged. `Acks::None` is treated
 /// as leader acks, except that a rejection ends the stream.
-fn replicas(acks: Acks) -> partition::Acks {
+fn required_acks(acks: Acks) -> partition::Acks {
     match acks {
         Acks::None | Acks::Leader => partition::Acks::Leader,
         Acks::All => partition::Acks::All,
@@ -254,14 +255,14 @@ struct Reader<'a> {
     /// unacknowledged frames, and none of them would be stored twice.
     may_reset: bool,
     time_slice: TimeSlice,
-    client: ValidationSampler,
+    sampler: ValidationSampler,
     quota: QuotaMeter,
     incoming: &'a mut Incoming,
 }
 
 impl Reader<'_> {
     async fn run(mut self) {
-        let ending = {
+        let result = {
             let shard = Rc::clone(self.shard);
             let stream = self.stream;
             let acker_ended = async { Err(stream.acker_ended.wait().await) };
@@ -269,9 +270,9 @@ impl Reader<'_> {
             let (caller, permission) = self.authorization;
             let rejected = async { Err(permission.lost(&shard, caller).await) };
             let ended = or(ended, rejected);
-            until_drain(&shard, or(acker_ended, or(ended, self.frames()))).await
+            until_drain(&shard, or(acker_ended, or(ended, self.process_frames()))).await
         };
-        if let Err(AbortReason::Reset(code)) = ending {
+        if let Err(AbortReason::Reset(code)) = result {
             self.stream.failure.set(Some(code));
             self.incoming.stop(code);
         }
@@ -279,17 +280,17 @@ impl Reader<'_> {
     }
 
     /// Processes frames until the stream ends or fails.
-    async fn frames(&mut self) -> Result<(), AbortReason> {
+    async fn process_frames(&mut self) -> Result<(), AbortReason> {
         loop {
             self.stream.lane.room().await;
             self.quota.wait_for_quota().await;
-            let Some(header) = self.header().await? else {
+            let Some(header) = self.read_header().await? else {
                 return Ok(());
             };
             self.quota.spend(header.len());
             let header_at = millrace_runtime::now();
             // Time spent waiting for memory does not count as a client stall.
-            self.incoming.watch.done();
+            self.incoming.watch.finish();
             let waiting = super::windows::reserve_window(self.shard);
             if waiting.is_none() && self.may_reset {
                 // End the stream: if only this frame were rejected, later ones would overtake it.
@@ -299,7 +300,7 @@ impl Reader<'_> {
             let memory = self.memory_for(&header).await;
             drop(waiting);
             match memory {
-                Ok(memory) => self.frame(&header, memory, header_at).await?,
+                Ok(memory) => self.read_frame(&header, memory, header_at).await?,
                 Err(code @ ErrorCode::ThrottlingQuotaExceeded) if self.may_reset => {
                     return Err(AbortReason::Reset(code));
                 }
@@ -310,7 +311,7 @@ impl Reader<'_> {
     }
 
     /// Reads the header of the next frame, or returns `None` at the end of the stream.
-    async fn header(&mut self) -> Result<Option<FrameHeader>, AbortReason> {
+    async fn read_header(&mut self) -> Result<Option<FrameHeader>, AbortReason> {
         loop {
             match self.splitter.header() {
                 Ok(Some(header)) => return Ok(Some(header)),
@@ -318,11 +319,11 @@ impl Reader<'_> {
                 Err(error) => return Err(AbortReason::Reset(error.code())),
             }
             if self.splitter.is_between_frames() {
-                self.incoming.watch.done();
+                self.incoming.watch.finish();
             } else {
                 self.incoming.watch.begin_once();
             }
-            match self.time_slice.awaiting(self.incoming.chunk()).await? {
+            match self.time_slice.wait_for(self.incoming.chunk()).await? {
                 Some(chunk) => self.splitter.push(chunk),
                 None if self.splitter.is_between_frames() => return Ok(None),
                 None => return Err(AbortReason::Reset(ErrorCode::CorruptMessage)),
@@ -361,7 +362,7 @@ impl Reader<'_> {
     }
 
     /// Reads the rest of a frame and passes it on.
-    async fn frame(
+    async fn read_frame(
         &mut self,
         header: &FrameHeader,
         memory: Permit,
@@ -376,13 +377,15 @@ impl Reader<'_> {
                 break chunks;
             }
             self.incoming.watch.begin_once();
-            self.incoming.watch.holds(HeldMemory::Budget(header.len()));
-            match self.time_slice.awaiting(self.incoming.chunk()).await? {
+            self.incoming
+                .watch
+                .set_memory(HeldMemory::Budget(header.len()));
+            match self.time_slice.wait_for(self.incoming.chunk()).await? {
                 Some(chunk) => self.splitter.push(chunk),
                 None => return Err(AbortReason::Reset(ErrorCode::CorruptMessage)),
             }
         };
-        self.incoming.watch.done();
+        self.incoming.watch.finish();
         // A reset discards acknowledgements, and only idempotent batches are recognized again.
         self.may_reset = self.may_reset && stamp_of_frame(&chunks).is_some();
         let received_at = millrace_runtime::now();
@@ -406,25 +409,26 @@ impl Reader<'_> {
             Destination::Local(partition) => {
                 partition.room(frame.len()).await;
                 let budget = self.shard.budget();
-                let checking = partition.check_frame(&mut frame.chunks, &self.client, budget);
-                let (growth, keys) = checked(checking.await);
-                let admitted = admitted(self.shard, partition, &frame.chunks, self.transaction);
+                let checking = partition.check_frame(&mut frame.chunks, &self.sampler, budget);
+                let (growth, keys) = split_check_result(checking.await);
+                let admitted =
+                    admit_to_transaction(self.shard, partition, &frame.chunks, self.transaction);
                 let admitted = admitted.await;
                 let slot = self.stream.lane.reserve();
-                let leave = match admitted {
-                    Ok(leave) => leave,
+                let admission = match admitted {
+                    Ok(admission) => admission,
                     Err(code) => {
                         reject_frame(partition, code, &self.stream.lane, slot);
                         return Ok(());
                     }
                 };
                 let produced = ProducedBatch {
-                    sent: batch_input(&frame.chunks, keys, leave),
+                    sent: batch_input(&frame.chunks, keys, admission),
                     growth,
                     memory: Some(frame.memory),
                     reception: frame.reception,
                     received_at: frame.received_at,
-                    turn: frame.received_at,
+                    dequeued_at: frame.received_at,
                     completion: Rc::clone(&self.stream.lane) as _,
                     slot,
                     acks: self.acks,
@@ -439,7 +443,7 @@ impl Reader<'_> {
     }
 
     fn reject(&mut self, header: &FrameHeader, code: ErrorCode) {
-        self.shard.metrics().rejected(code);
+        self.shard.metrics().count_rejected_append(code);
         self.splitter.skip(header.len());
         let slot = self.stream.lane.reserve();
         self.stream
@@ -462,7 +466,7 @@ pub(super) enum TransactionAdmission {
 /// # Errors
 /// The reason why the producer is not admitted. It is recorded, so that later frames do not
 /// overtake this one.
-pub(super) async fn admitted(
+pub(super) async fn admit_to_transaction(
     shard: &Rc<Shard>,
     partition: &Partition,
     frame: &[Bytes],
@@ -478,7 +482,7 @@ pub(super) async fn admitted(
     let guard = admit(shard, partition, transaction, &stamp).await;
     let guard = guard.inspect_err(|code| {
         let rejected_sequences = &shard.replicas().rejected_sequences;
-        rejected_sequences.note(partition.id(), stamp, *code);
+        rejected_sequences.record(partition.id(), stamp, *code);
     });
     guard.map(TransactionAdmission::Granted)
 }
@@ -487,9 +491,9 @@ pub(super) async fn admitted(
 pub(super) fn batch_input(
     frame: &[Bytes],
     keys: Result<(), ErrorCode>,
-    leave: TransactionAdmission,
+    admission: TransactionAdmission,
 ) -> BatchInput<'_> {
-    match leave {
+    match admission {
         TransactionAdmission::NotNeeded => BatchInput::Frame(frame, keys),
         TransactionAdmission::Granted(guard) => BatchInput::FrameInTransaction(frame, keys, guard),
     }
@@ -501,7 +505,7 @@ pub(super) fn reject_frame(partition: &Partition, code: ErrorCode, lane: &Lane, 
     lane.settle(slot, Outcome::rejected(code, partition.log_start()));
 }
 
-/// Appends or rejects a frame. Either way, its place in the lane will be settled.
+/// Appends or rejects a frame. Either way, its slot in the lane will be settled.
 pub(super) fn append(partition: &Rc<Partition>, produced: ProducedBatch<'_>, lane: &Lane) {
     let slot = produced.slot;
     if let Err(rejection) = partition.append(produced) {
@@ -513,7 +517,7 @@ pub(super) fn append(partition: &Rc<Partition>, produced: ProducedBatch<'_>, lan
 /// Resolves when the partition is gone.
 async fn ended(destination: &Destination) -> Result<(), AbortReason> {
     let code = match destination {
-        Destination::Local(partition) => partition.ended().await,
+        Destination::Local(partition) => partition.closed().await,
         Destination::Forwarded(link) => link.ended().await,
     };
     Err(AbortReason::Reset(code))
@@ -534,11 +538,11 @@ impl Acker<'_> {
     async fn run(mut self) {
         match self.send_acks().await {
             Ok(()) => finish(self.send).await,
-            Err(ending) => {
-                if let AbortReason::Reset(code) = ending {
+            Err(reason) => {
+                if let AbortReason::Reset(code) = reason {
                     reset(self.send, code);
                 }
-                self.stream.acker_ended.raise(ending);
+                self.stream.acker_ended.raise(reason);
             }
         }
     }
@@ -556,7 +560,7 @@ impl Acker<'_> {
             }
             outcomes.iter().for_each(|outcome| batch.push(&outcome.ack));
             self.write(batch.take()).await?;
-            self.count(&outcomes);
+            self.record_metrics(&outcomes);
         }
         self.stream
             .failure
@@ -566,15 +570,15 @@ impl Acker<'_> {
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), AbortReason> {
         self.watch.begin(millrace_runtime::now());
-        self.watch.holds(HeldMemory::Unbudgeted(bytes.len()));
+        self.watch.set_memory(HeldMemory::Unbudgeted(bytes.len()));
         let write = async { Ok(self.send.write_chunk(bytes).await?) };
         let stalled = async { Err(AbortReason::Reset(self.watch.stalled().await)) };
         let result = or(write, stalled).await;
-        self.watch.done();
+        self.watch.finish();
         result
     }
 
-    fn count(&self, outcomes: &[Outcome]) {
+    fn record_metrics(&self, outcomes: &[Outcome]) {
         let now = millrace_runtime::now();
         self.metrics.add(Counter::Acks, outcomes.len() as u64);
         self.metrics.count(Counter::AckWrites);

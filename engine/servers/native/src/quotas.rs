@@ -33,7 +33,7 @@ pub(super) struct QuotaMeter {
     client_id: Option<Rc<str>>,
     direction: Direction,
     /// Whether the client is a broker of the cluster, which is exempt from quotas.
-    is_brokers: bool,
+    is_broker: bool,
     cached: RefCell<Option<ClientQuotas>>,
 }
 
@@ -54,7 +54,7 @@ impl QuotaMeter {
             user,
             client_id: connection.client_id(),
             direction,
-            is_brokers: caller.broker().is_some(),
+            is_broker: caller.broker().is_some(),
             cached: RefCell::default(),
         }
     }
@@ -96,7 +96,7 @@ impl QuotaMeter {
     /// Returns the stream's meter, if a quota applies.
     fn meter(&self) -> Option<Rc<Meter>> {
         let quotas = self.shard.quotas();
-        if !quotas.is_configured() || self.is_brokers {
+        if !quotas.is_configured() || self.is_broker {
             return None;
         }
         let mut cached = self.cached.borrow_mut();

@@ -89,7 +89,7 @@ async fn confirm(
     buffered: ChunkQueue,
 ) -> Result<(ReplicaOpen, ChunkQueue), OpeningError> {
     if from.is_none() {
-        return Err(OpeningError::Rejected(peers::no_broker()));
+        return Err(OpeningError::Rejected(peers::not_a_broker()));
     }
     if shard.all_shards().all(|it| it != route.shard) {
         let message = format!("this broker has no shard {}", route.shard);

@@ -97,9 +97,9 @@ pub(super) async fn serve(
         ),
         or(session.fetch(to_fetch), write(&mut send, to_write)),
     );
-    let ending = until_drain(&shard, work).await;
+    let result = until_drain(&shard, work).await;
     drop((session, permit));
-    match ending {
+    match result {
         Ok(()) | Err(AbortReason::Drain) => finish(&mut send).await,
         Err(AbortReason::Reset(code)) => {
             incoming.stop(code);

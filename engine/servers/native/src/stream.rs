@@ -115,7 +115,7 @@ impl Incoming {
         let stalled = async { Err(AbortReason::Reset(self.watch.stalled().await)) };
         let chunk = or(read, stalled).await?;
         Ok(chunk.map(|chunk| {
-            self.watch.moved(chunk.bytes.len());
+            self.watch.record_transferred(chunk.bytes.len());
             self.arrival = chunk_arrival(self.peer, chunk.bytes.len());
             if self.arrival.is_none() {
                 // The client may have a new address.
@@ -143,8 +143,8 @@ pub(super) enum OpeningError {
 }
 
 impl From<AbortReason> for OpeningError {
-    fn from(ending: AbortReason) -> Self {
-        Self::Ended(ending)
+    fn from(reason: AbortReason) -> Self {
+        Self::Ended(reason)
     }
 }
 
@@ -168,7 +168,9 @@ impl Opening {
         incoming: &mut Incoming,
     ) -> Result<(Self, Preface), OpeningError> {
         incoming.watch.begin(millrace_runtime::now());
-        incoming.watch.holds(HeldMemory::Unbudgeted(OPENING_LEN));
+        incoming
+            .watch
+            .set_memory(HeldMemory::Unbudgeted(OPENING_LEN));
         let mut reader = MessageReader::default();
         loop {
             if let Some(preface) = reader.preface()? {
@@ -191,7 +193,9 @@ impl Opening {
             buffered.push(chunk);
         }
         incoming.watch.begin(millrace_runtime::now());
-        incoming.watch.holds(HeldMemory::Unbudgeted(OPENING_LEN));
+        incoming
+            .watch
+            .set_memory(HeldMemory::Unbudgeted(OPENING_LEN));
         Self {
             reader: buffered.into(),
         }
@@ -207,7 +211,7 @@ impl Opening {
     ) -> Result<(M, ChunkQueue), OpeningError> {
         loop {
             if let Some(message) = self.reader.message()? {
-                incoming.watch.done();
+                incoming.watch.finish();
                 return Ok((message, self.reader.into_rest()));
             }
             feed(&mut self.reader, incoming).await?;

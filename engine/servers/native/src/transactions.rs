@@ -14,7 +14,7 @@ use millrace_wire::{
     TransactionResponse,
 };
 
-use super::peers::no_broker;
+use super::peers::not_a_broker;
 
 /// Maximum transactions per response. They are all described concurrently.
 const MAX_LISTED: usize = 250;
@@ -45,7 +45,7 @@ pub(super) async fn respond(
         | TransactionRequest::LeaderEpoch { .. }
             if caller.broker().is_none() =>
         {
-            Err(no_broker())
+            Err(not_a_broker())
         }
         TransactionRequest::WriteMarkers(markers) => {
             let codes = transactions::write_markers(shard, caller, markers).await;

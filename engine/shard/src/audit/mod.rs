@@ -52,7 +52,7 @@ pub struct Attempt<'a> {
 
 /// An operation that was denied.
 #[derive(Clone, Copy, Debug)]
-pub struct Denied<'a> {
+pub struct DeniedOperation<'a> {
     pub operation: &'static str,
     pub resource: &'static str,
     pub name: &'a str,
@@ -88,7 +88,7 @@ impl Audit {
     }
 
     /// Records a successful login.
-    pub fn logged_in(&self, attempt: Attempt<'_>) {
+    pub fn record_login(&self, attempt: Attempt<'_>) {
         let Attempt {
             user,
             address,
@@ -97,22 +97,22 @@ impl Audit {
         } = attempt;
         let (user, address) = (user.unwrap_or_default(), address.to_canonical());
         millrace_log::debug!(?user, %address, mechanism, "user authenticated");
-        self.login(attempt, None);
+        self.record_attempt(attempt, None);
     }
 
     /// Records a failed login.
-    pub fn login_rejected(&self, attempt: Attempt<'_>, reason: &dyn fmt::Display) {
+    pub fn record_failed_login(&self, attempt: Attempt<'_>, reason: &dyn fmt::Display) {
         let (user, address) = (
             truncate(attempt.user.unwrap_or_default()),
             attempt.address.to_canonical(),
         );
-        if let Some(times) = self.note(format!("{address} {user}")) {
+        if let Some(times) = self.count_denial(format!("{address} {user}")) {
             millrace_log::info!(?user, %address, %reason, times, "login refused");
         }
-        self.login(attempt, Some(reason));
+        self.record_attempt(attempt, Some(reason));
     }
 
-    fn login(&self, attempt: Attempt<'_>, rejected: Option<&dyn fmt::Display>) {
+    fn record_attempt(&self, attempt: Attempt<'_>, rejected: Option<&dyn fmt::Display>) {
         let is_allowed = rejected.is_none();
         self.metrics.login(attempt.mechanism, is_allowed);
         if !self.audit_file.is_enabled() {
@@ -135,18 +135,18 @@ impl Audit {
 
     /// Records a denied operation. `reason` is for the log, and `rule` describes the
     /// deciding access rule.
-    pub fn rejected(
+    pub fn record_denial(
         &self,
         by: &(impl fmt::Display + ?Sized),
         origin: Origin<'_>,
-        denied: Denied<'_>,
+        denied: DeniedOperation<'_>,
         reason: &str,
         rule: impl FnOnce() -> String,
     ) {
         self.metrics.rejected_operation(denied.resource);
         let cause = truncate(reason);
         let from = origin.address;
-        if let Some(times) = self.note(format!("{from:?} {cause}")) {
+        if let Some(times) = self.count_denial(format!("{from:?} {cause}")) {
             millrace_log::info!(why = %cause, %by, times, "operation refused");
         }
         if self.audit_file.is_enabled() {
@@ -162,7 +162,7 @@ impl Audit {
     }
 
     /// Records a change.
-    pub fn changed(
+    pub fn record_change(
         &self,
         by: &(impl fmt::Display + ?Sized),
         origin: Origin<'_>,
@@ -170,20 +170,25 @@ impl Audit {
         what: &dyn fmt::Display,
     ) {
         millrace_log::info!(%what, %by, "{}", kind.message);
-        self.audit_file.changed(origin, kind, what);
+        self.audit_file.record_change(origin, kind, what);
     }
 
-    fn note(&self, key: String) -> Option<u64> {
+    fn count_denial(&self, key: String) -> Option<u64> {
         let now = millrace_runtime::now();
-        self.denials.borrow_mut().note(key, now)
+        self.denials.borrow_mut().count_occurrence(key, now)
     }
 }
 
 impl AuditFile {
     /// Records a change without logging it. Can be called outside a shard.
-    pub fn changed(&self, origin: Origin<'_>, kind: ChangeKind, description: &dyn fmt::Display) {
+    pub fn record_change(
+        &self,
+        origin: Origin<'_>,
+        kind: ChangeKind,
+        description: &dyn fmt::Display,
+    ) {
         self.recent
-            .note(clock::timestamp(), &origin, kind, &description.to_string());
+            .record(clock::timestamp(), &origin, kind, &description.to_string());
         if self.is_enabled() {
             self.record(&Event {
                 operation: Some(kind.operation),
@@ -211,7 +216,7 @@ struct RepeatedDenials(HashMap<String, (Instant, u64)>);
 impl RepeatedDenials {
     /// Counts an occurrence. If a log line is due, returns the number of occurrences since the last
     /// one.
-    fn note(&mut self, key: String, now: Instant) -> Option<u64> {
+    fn count_occurrence(&mut self, key: String, now: Instant) -> Option<u64> {
         if self.0.len() >= MAX_TRACKED {
             self.0.clear();
         }
@@ -241,15 +246,15 @@ mod tests {
     #[test]
     fn repeated_events_are_logged_once_a_minute_with_a_count() {
         let (mut denials, started_at) = (RepeatedDenials::default(), Instant::now());
-        let mut note = |key: &str, seconds| {
+        let mut count = |key: &str, seconds| {
             let now = started_at + Duration::from_secs(seconds);
-            denials.note(key.to_owned(), now)
+            denials.count_occurrence(key.to_owned(), now)
         };
-        assert_eq!(note("a", 0), Some(1));
-        assert_eq!(note("a", 1), None);
-        assert_eq!(note("a", 59), None);
-        assert_eq!(note("b", 59), Some(1));
-        assert_eq!(note("a", 60), Some(3));
-        assert_eq!(note("a", 61), None);
+        assert_eq!(count("a", 0), Some(1));
+        assert_eq!(count("a", 1), None);
+        assert_eq!(count("a", 59), None);
+        assert_eq!(count("b", 59), Some(1));
+        assert_eq!(count("a", 60), Some(3));
+        assert_eq!(count("a", 61), None);
     }
 }

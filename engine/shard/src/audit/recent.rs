@@ -29,10 +29,10 @@ pub struct Change {
 
 /// The most recent changes, shared by all shards of a broker.
 #[derive(Debug, Default)]
-pub(super) struct Recent(Mutex<VecDeque<Change>>);
+pub(super) struct RecentChanges(Mutex<VecDeque<Change>>);
 
-impl Recent {
-    pub(super) fn note(
+impl RecentChanges {
+    pub(super) fn record(
         &self,
         at: Timestamp,
         origin: &Origin<'_>,
@@ -67,14 +67,14 @@ mod tests {
 
     #[test]
     fn the_newest_changes_are_kept() {
-        let recent = Recent::default();
+        let recent = RecentChanges::default();
         let kind = ChangeKind {
             message: "topic deleted",
             operation: "Delete",
             resource: "topic",
         };
         for at in 0..100 {
-            recent.note(Timestamp(at), &Origin::default(), kind, &at.to_string());
+            recent.record(Timestamp(at), &Origin::default(), kind, &at.to_string());
         }
         let names: Vec<String> = recent.all().into_iter().map(|it| it.name).collect();
         assert_eq!((names.len(), names[0].as_str()), (MAX_CHANGES, "99"));

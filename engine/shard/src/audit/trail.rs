@@ -18,24 +18,24 @@ use std::time::{Duration, Instant};
 use millrace_model::BrokerId;
 
 use super::event::{Event, Kind, Origin};
-use super::recent::Recent;
+use super::recent::RecentChanges;
 use crate::clock;
 
 /// Capacity of the write queue, in lines.
 const MAX_QUEUED: usize = 8_192;
 
 /// Queue capacity reserved for change events.
-const FOR_CHANGES: usize = MAX_QUEUED / 8;
+const RESERVED_FOR_CHANGES: usize = MAX_QUEUED / 8;
 
 /// Maximum number of lines per write.
-const MAX_WRITTEN: usize = 1_000;
+const MAX_LINES_PER_WRITE: usize = 1_000;
 
 /// Burst limit for login and denial events. It allows for all clients of a large broker
 /// reconnecting after a restart.
 const BURST: f64 = 10_000.0;
 
 /// Sustained limit for login and denial events per second, which is at most a few GB per day.
-const A_SECOND: f64 = 100.0;
+const EVENTS_PER_SECOND: f64 = 100.0;
 
 /// Maximum time that shutdown waits for queued lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ pub struct AuditFile {
     broker: BrokerId,
     writer: Mutex<Option<Writer>>,
     shared: Arc<Shared>,
-    pub(super) recent: Recent,
+    pub(super) recent: RecentChanges,
 }
 
 #[derive(Debug)]
@@ -64,7 +64,7 @@ struct Writer {
 struct Shared {
     lost: AtomicU64,
     /// The path to open before the next write. The current path causes a reopen.
-    next: Mutex<Option<PathBuf>>,
+    next_path: Mutex<Option<PathBuf>>,
 }
 
 #[derive(Debug)]
@@ -91,14 +91,14 @@ impl AuditFile {
     ///
     /// # Errors
     /// The writer thread cannot be spawned.
-    pub fn follow(&self, path: Option<&Path>) -> io::Result<()> {
+    pub fn switch_to(&self, path: Option<&Path>) -> io::Result<()> {
         let mut writer = lock(&self.writer);
         let Some(path) = path else {
             // The thread writes the queued lines and exits.
             *writer = None;
             return Ok(());
         };
-        *lock(&self.shared.next) = Some(path.to_owned());
+        *lock(&self.shared.next_path) = Some(path.to_owned());
         if let Some(writer) = &*writer {
             // If the queue is full, the thread still opens the file before its next write.
             let _ = writer.commands.try_send(Command::Open);
@@ -130,14 +130,18 @@ impl AuditFile {
 
     /// Queues an event. Never waits for the file.
     pub fn record(&self, event: &Event<'_>) {
-        let orders = lock(&self.writer).as_ref().map(|it| it.commands.clone());
-        let Some(orders) = orders else {
+        let commands = lock(&self.writer).as_ref().map(|it| it.commands.clone());
+        let Some(commands) = commands else {
             return;
         };
         let is_change = event.event == Kind::Change;
-        let has_room = is_change || orders.len() < MAX_QUEUED - FOR_CHANGES;
+        let has_room = is_change || commands.len() < MAX_QUEUED - RESERVED_FOR_CHANGES;
         let line = event.line(clock::timestamp(), self.broker);
-        if !has_room || orders.try_send(Command::Write { line, is_change }).is_err() {
+        if !has_room
+            || commands
+                .try_send(Command::Write { line, is_change })
+                .is_err()
+        {
             self.shared.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -173,7 +177,7 @@ struct TokenBucket {
 
 impl TokenBucket {
     fn take(&mut self, now: Instant) -> bool {
-        let refill = now.saturating_duration_since(self.at).as_secs_f64() * A_SECOND;
+        let refill = now.saturating_duration_since(self.at).as_secs_f64() * EVENTS_PER_SECOND;
         self.tokens = (self.tokens + refill).min(BURST);
         self.at = now;
         let has_token = self.tokens >= 1.0;
@@ -198,12 +202,12 @@ impl AuditWriter {
         }
     }
 
-    fn run(&mut self, orders: &flume::Receiver<Command>) {
-        while let Ok(first) = orders.recv() {
+    fn run(&mut self, commands: &flume::Receiver<Command>) {
+        while let Ok(first) = commands.recv() {
             let (mut text, mut lines) = (String::new(), 0);
-            let queued = orders.try_iter().take(MAX_WRITTEN);
-            for order in std::iter::once(first).chain(queued) {
-                let Command::Write { line, is_change } = order else {
+            let queued = commands.try_iter().take(MAX_LINES_PER_WRITE);
+            for command in std::iter::once(first).chain(queued) {
+                let Command::Write { line, is_change } = command else {
                     continue;
                 };
                 if is_change || self.rate_limit.take(Instant::now()) {
@@ -218,7 +222,7 @@ impl AuditWriter {
     }
 
     fn write(&mut self, text: &str, lines: u64) {
-        if let Some(path) = lock(&self.shared.next).take() {
+        if let Some(path) = lock(&self.shared.next_path).take() {
             (self.path, self.file) = (path, None);
         }
         let lost = self.shared.lost.load(Ordering::Relaxed);
@@ -306,13 +310,13 @@ mod tests {
         );
         let audit_file = AuditFile::new(BrokerId(0));
         audit_file.record(&change("before there is a file"));
-        audit_file.follow(Some(&path)).unwrap();
+        audit_file.switch_to(Some(&path)).unwrap();
         audit_file.record(&change("a"));
         while read(&path).is_empty() {
             std::thread::yield_now();
         }
         std::fs::rename(&path, &old).unwrap();
-        audit_file.follow(Some(&path)).unwrap();
+        audit_file.switch_to(Some(&path)).unwrap();
         audit_file.record(&change("b"));
         audit_file.close();
         assert_eq!(
@@ -327,7 +331,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("later/audit");
         let audit_file = AuditFile::new(BrokerId(0));
-        audit_file.follow(Some(&path)).unwrap();
+        audit_file.switch_to(Some(&path)).unwrap();
         for name in ["a", "b"] {
             audit_file.record(&change(name));
         }
@@ -343,13 +347,13 @@ mod tests {
     #[test]
     fn unauthenticated_clients_fill_only_part_of_the_file() {
         let started_at = Instant::now();
-        let mut allowance = TokenBucket {
+        let mut bucket = TokenBucket {
             tokens: BURST,
             at: started_at,
         };
         let mut admitted = |seconds| {
             let now = started_at + Duration::from_secs(seconds);
-            (0..20_000).filter(|_| allowance.take(now)).count()
+            (0..20_000).filter(|_| bucket.take(now)).count()
         };
         assert_eq!([admitted(0), admitted(1), admitted(3)], [10_000, 100, 200]);
     }
@@ -363,7 +367,7 @@ mod tests {
         // SAFETY: `name` is NUL-terminated and outlives the call.
         assert_eq!(unsafe { libc::mkfifo(name.as_ptr(), 0o600) }, 0);
         let audit_file = AuditFile::new(BrokerId(0));
-        audit_file.follow(Some(&path)).unwrap();
+        audit_file.switch_to(Some(&path)).unwrap();
         for _ in 0..2 * MAX_QUEUED {
             audit_file.record(&Event::new(Kind::Refusal, Origin::default()));
         }

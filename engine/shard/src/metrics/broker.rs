@@ -26,7 +26,7 @@ pub struct BrokerReport {
     /// The data directories and stores.
     pub storage: Option<StorageDocument>,
     /// The certificates in use.
-    pub certificates: Vec<CertificateEnd>,
+    pub certificates: Vec<CertificateValidity>,
     /// Number of events missing from the audit file, or `None` if no file is configured.
     pub lost_audit_events: Option<u64>,
     /// Process metrics.
@@ -101,7 +101,7 @@ pub struct FileSystemReport {
 
 /// The remaining validity of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CertificateEnd {
+pub struct CertificateValidity {
     /// The label, such as `server`, `authority`, `client_ca` or `listener:OUTSIDE`.
     pub certificate: String,
     /// Seconds until expiry. Negative if the certificate has expired.
@@ -134,9 +134,9 @@ pub(super) fn render(page: &mut Page, report: &BrokerReport, shards: &[ShardSnap
     let help = "Time until a certificate in use expires; below zero when it has.";
     let name = "certificate_remaining";
     let mut family = page.family(name, Kind::Gauge, Unit::Seconds, help);
-    for end in &report.certificates {
-        let labels = format_args!("certificate=\"{}\"", end.certificate);
-        family.sample(labels, end.seconds);
+    for validity in &report.certificates {
+        let labels = format_args!("certificate=\"{}\"", validity.certificate);
+        family.sample(labels, validity.seconds);
     }
     if let Some(lost) = report.lost_audit_events {
         let help = "Audit events dropped because the audit file was not written in time.";
@@ -179,8 +179,8 @@ fn render_cluster(page: &mut Page, cluster: &ClusterReport) {
     let help = "Whether the disk of this broker has this fault (1) or not (0).";
     let mut faults = page.family("disk_fault", Kind::Gauge, Unit::Count, help);
     for fault in DiskFault::ALL {
-        let has_it = u8::from(cluster.disk_fault == Some(fault));
-        faults.sample(format_args!("fault=\"{fault}\""), has_it);
+        let has_fault = u8::from(cluster.disk_fault == Some(fault));
+        faults.sample(format_args!("fault=\"{fault}\""), has_fault);
     }
     let rows = [
         (

@@ -38,7 +38,7 @@ use millrace_model::{ErrorCode, ShardId, TopicId};
 use millrace_net::pauses::PauseTotals;
 
 pub use broker::{
-    BrokerReport, BrokersInState, CertificateEnd, ClusterReport, FileSystemReport, MemberLag,
+    BrokerReport, BrokersInState, CertificateValidity, ClusterReport, FileSystemReport, MemberLag,
     MetadataReport,
 };
 pub use exposition::Exposition;
@@ -48,7 +48,9 @@ pub use process::{ProcessReport, Usage};
 pub use prometheus::Report;
 pub use slow::SlowBatch;
 use slow::SlowBatches;
-pub use stages::{MAX_WATCHED_TOPICS, MINUTE, Minute, StageRecorder, TooManyWatched, WATCH_TIME};
+pub use stages::{
+    LatencySnapshot, MAX_WATCHED_TOPICS, MINUTE, StageRecorder, TooManyWatched, WATCH_TIME,
+};
 pub use table::{Counter, Gauge, Unit};
 pub use thread::{SchedulerStats, ThreadTimes, thread_time};
 use topics::TopicTotals;
@@ -125,7 +127,7 @@ impl ShardMetrics {
     }
 
     /// Adds to a gauge.
-    pub fn raise(&self, gauge: Gauge, amount: u64) {
+    pub fn increase(&self, gauge: Gauge, amount: u64) {
         let cell = &self.inner.gauges[gauge as usize];
         cell.set(cell.get() + amount);
     }
@@ -141,7 +143,7 @@ impl ShardMetrics {
     }
 
     /// Counts a rejected append.
-    pub fn rejected(&self, code: ErrorCode) {
+    pub fn count_rejected_append(&self, code: ErrorCode) {
         let mut rejections = self.inner.rejections.borrow_mut();
         match rejections.iter_mut().find(|(key, _)| *key == code) {
             Some((_, count)) => *count += 1,
@@ -161,12 +163,12 @@ impl ShardMetrics {
 
     /// Counts a successful or failed login by mechanism.
     pub fn login(&self, mechanism: &'static str, is_success: bool) {
-        count_of(&self.inner.logins, (mechanism, is_success));
+        increment(&self.inner.logins, (mechanism, is_success));
     }
 
     /// Counts a denied operation by resource type.
     pub fn rejected_operation(&self, resource: &'static str) {
-        count_of(&self.inner.rejected_operations, resource);
+        increment(&self.inner.rejected_operations, resource);
     }
 
     /// Records the time that a topic's batch spent in a stage, in nanoseconds.
@@ -212,7 +214,7 @@ impl ShardMetrics {
     }
 
     /// Returns the latencies from first byte to acknowledgement since startup.
-    pub fn acknowledged(&self) -> Counts {
+    pub fn ack_latencies(&self) -> Counts {
         self.counts(Stage::Total).rounded(COARSE_BITS)
     }
 
@@ -288,7 +290,7 @@ impl ShardMetrics {
 }
 
 /// Increments the count for a key. The search is linear because there are few keys.
-fn count_of<T: PartialEq>(counts: &RefCell<Vec<(T, u64)>>, key: T) {
+fn increment<T: PartialEq>(counts: &RefCell<Vec<(T, u64)>>, key: T) {
     let mut counts = counts.borrow_mut();
     match counts.iter_mut().find(|(existing, _)| *existing == key) {
         Some((_, count)) => *count += 1,
@@ -375,10 +377,10 @@ mod tests {
         let metrics = ShardMetrics::new(ShardId(3));
         metrics.count(Counter::BatchesIn);
         metrics.add(Counter::BytesIn, 100);
-        metrics.raise(Gauge::Connections, 2);
+        metrics.increase(Gauge::Connections, 2);
         metrics.decrease(Gauge::Connections, 1);
-        metrics.rejected(ErrorCode::CorruptMessage);
-        metrics.rejected(ErrorCode::CorruptMessage);
+        metrics.count_rejected_append(ErrorCode::CorruptMessage);
+        metrics.count_rejected_append(ErrorCode::CorruptMessage);
         (0..4).for_each(|_| metrics.record(Stage::Device, TopicId([0; 16]), 83_000));
         let snapshot = assert_send(metrics.snapshot());
         metrics.count(Counter::BatchesIn);

@@ -36,7 +36,7 @@ pub struct Usage {
     /// Number of threads.
     pub threads: u64,
     /// Start time, in seconds since 1970.
-    pub started: f64,
+    pub start_time: f64,
 }
 
 impl ProcessReport {
@@ -78,17 +78,17 @@ fn usage() -> Option<Usage> {
         resident: stat.resident_pages * number(libc::_SC_PAGESIZE)?,
         address_space: stat.address_space,
         threads: stat.threads,
-        started: started(stat.started_ticks, number(libc::_SC_CLK_TCK)?)?,
+        start_time: start_time(stat.started_ticks, number(libc::_SC_CLK_TCK)?)?,
     })
 }
 
 /// Returns the process start time. It is computed once so that it does not change when the clock is
 /// set, because monitoring treats a change as a restart.
-fn started(ticks: u64, ticks_a_second: u64) -> Option<f64> {
+fn start_time(ticks: u64, ticks_per_second: u64) -> Option<f64> {
     static STARTED: OnceLock<Option<f64>> = OnceLock::new();
     *STARTED.get_or_init(|| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
-        let after_boot = ticks as f64 / ticks_a_second as f64;
+        let after_boot = ticks as f64 / ticks_per_second as f64;
         let age = clock(libc::CLOCK_BOOTTIME).as_secs_f64() - after_boot;
         Some(((now.as_secs_f64() - age) * 100.0).round() / 100.0)
     })
@@ -147,7 +147,7 @@ pub(super) fn render(page: &mut Page, report: &ProcessReport) {
     gauge("process_threads", Unit::Count, threads, help);
     let help = "Start time of the process since unix epoch in seconds.";
     page.standard_family("process_start_time", Kind::Gauge, Unit::Seconds, help)
-        .value(usage.started);
+        .value(usage.start_time);
 }
 
 #[cfg(test)]
@@ -174,7 +174,7 @@ mod tests {
     fn process_start_time_and_memory_are_read() {
         let usage = usage().unwrap();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        let age = now.as_secs_f64() - usage.started;
+        let age = now.as_secs_f64() - usage.start_time;
         assert!((-1.0..86_400.0).contains(&age), "{age}");
         assert!(usage.resident > 0 && usage.address_space > usage.resident);
         assert!(usage.threads >= 1);

@@ -60,7 +60,7 @@ pub(super) struct SlowBatches {
     /// The start time and batches (slowest first) of each minute, oldest minute first.
     minutes: RefCell<VecDeque<(Instant, Vec<SlowBatch>)>>,
     /// The latency that a batch must exceed to be retained.
-    bar: Cell<u64>,
+    threshold: Cell<u64>,
 }
 
 impl SlowBatches {
@@ -78,9 +78,9 @@ impl SlowBatches {
             if minutes.len() > RETAINED_MINUTES + 1 {
                 minutes.pop_front();
             }
-            self.bar.set(0);
+            self.threshold.set(0);
         }
-        if total <= self.bar.get() {
+        if total <= self.threshold.get() {
             return;
         }
         let (_, retained) = minutes.back_mut().expect("an entry was just created");
@@ -88,7 +88,7 @@ impl SlowBatches {
         retained.truncate(MAX_PER_MINUTE - 1);
         retained.insert(index, batch());
         if retained.len() == MAX_PER_MINUTE {
-            self.bar.set(retained[MAX_PER_MINUTE - 1].total());
+            self.threshold.set(retained[MAX_PER_MINUTE - 1].total());
         }
     }
 

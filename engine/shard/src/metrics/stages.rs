@@ -38,7 +38,7 @@ const MAX_MINUTES: usize = 11;
 
 /// A snapshot of a shard's cumulative latencies.
 #[derive(Debug)]
-pub struct Minute {
+pub struct LatencySnapshot {
     at: Instant,
     stages: [PackedLatency; Stage::COUNT],
     breakdown: Breakdown,
@@ -64,7 +64,7 @@ pub struct StageRecorder {
     watched: RefCell<Vec<WatchedTopic>>,
     /// The latencies of Kafka requests by API, in order of first occurrence.
     requests: RefCell<Vec<(&'static str, Latency)>>,
-    minutes: RefCell<VecDeque<Rc<Minute>>>,
+    minutes: RefCell<VecDeque<Rc<LatencySnapshot>>>,
     /// Activity since the last snapshot.
     in_minute: Activity,
     /// Activity since the last history step.
@@ -78,25 +78,25 @@ pub struct StageRecorder {
 /// Whether something has been recorded. A periodic task waits for this before it sets its timer.
 #[derive(Debug, Default)]
 struct Activity {
-    is_fresh: Cell<bool>,
-    became_fresh: Notify,
+    is_active: Cell<bool>,
+    became_active: Notify,
 }
 
 impl Activity {
     #[inline]
-    fn note(&self) {
-        if !self.is_fresh.replace(true) {
-            self.became_fresh.notify();
+    fn record(&self) {
+        if !self.is_active.replace(true) {
+            self.became_active.notify();
         }
     }
 
-    async fn fresh(&self) {
+    async fn wait(&self) {
         loop {
-            let became_fresh = self.became_fresh.notified();
-            if self.is_fresh.get() {
+            let became_active = self.became_active.notified();
+            if self.is_active.get() {
                 return;
             }
-            became_fresh.await;
+            became_active.await;
         }
     }
 }
@@ -124,9 +124,9 @@ impl StageRecorder {
     #[inline]
     pub(super) fn update(&self, topic: TopicId, change: impl Fn(&mut Series)) {
         change(&mut self.all_topics.borrow_mut());
-        self.in_minute.note();
-        self.in_step.note();
-        self.in_tick.note();
+        self.in_minute.record();
+        self.in_step.record();
+        self.in_tick.record();
         for watched in self.watched.borrow_mut().iter_mut() {
             if watched.topic == topic {
                 change(&mut watched.series);
@@ -142,7 +142,7 @@ impl StageRecorder {
             requests.len() - 1
         });
         requests[at].1.record(nanos, 1);
-        self.in_minute.note();
+        self.in_minute.record();
     }
 
     pub(super) fn all(&self) -> [Latency; Stage::COUNT] {
@@ -174,9 +174,9 @@ impl StageRecorder {
 
     /// Returns the snapshot at which a window starts and its age, or `None` if the window reaches
     /// back to startup.
-    pub fn base(&self, window: Duration, now: Instant) -> Option<(Rc<Minute>, Duration)> {
+    pub fn base(&self, window: Duration, now: Instant) -> Option<(Rc<LatencySnapshot>, Duration)> {
         let minutes = self.minutes.borrow();
-        let age = |minute: &Minute| now.saturating_duration_since(minute.at);
+        let age = |minute: &LatencySnapshot| now.saturating_duration_since(minute.at);
         let mut newest_first = minutes.iter().rev();
         let base = newest_first.find(|minute| age(minute) >= window)?;
         // No snapshots are taken while the shard is idle, and idle time does not count.
@@ -185,23 +185,23 @@ impl StageRecorder {
     }
 
     /// Waits until there are new values to snapshot.
-    pub(crate) async fn fresh(&self) {
-        self.in_minute.fresh().await;
+    pub(crate) async fn wait_for_new_values(&self) {
+        self.in_minute.wait().await;
     }
 
     /// Waits until [`StageRecorder::take_traffic`] would return true.
-    pub(crate) async fn traffic(&self) {
-        self.in_tick.fresh().await;
+    pub(crate) async fn wait_for_traffic(&self) {
+        self.in_tick.wait().await;
     }
 
     /// Returns whether a batch was produced or consumed since the last call.
     pub(crate) fn take_traffic(&self) -> bool {
-        self.in_tick.is_fresh.take()
+        self.in_tick.is_active.take()
     }
 
     /// Stores a snapshot, and drops expired topic watches. May yield after each histogram.
     pub(crate) async fn rotate_minute(&self, now: Instant) {
-        self.in_minute.is_fresh.set(false);
+        self.in_minute.is_active.set(false);
         let mut time_slice = TimeSlice::default();
         let mut requests = Vec::new();
         for (api, latency) in self.requests() {
@@ -214,7 +214,7 @@ impl StageRecorder {
             *copy = self.packed(at);
         }
         let breakdown = self.breakdown(None);
-        self.store_snapshot(Minute {
+        self.store_snapshot(LatencySnapshot {
             at: now,
             stages,
             breakdown,
@@ -226,7 +226,7 @@ impl StageRecorder {
         PackedLatency::from(&self.all_topics.borrow().stages[stage])
     }
 
-    fn store_snapshot(&self, minute: Minute) {
+    fn store_snapshot(&self, minute: LatencySnapshot) {
         self.remove_expired_watches(minute.at);
         let mut minutes = self.minutes.borrow_mut();
         if minutes.len() == MAX_MINUTES {
@@ -237,7 +237,7 @@ impl StageRecorder {
 
     /// Waits for activity, and returns the end of the history step in which it occurred.
     pub(crate) async fn open_step(&self, clock_ms: impl Fn() -> u64) -> u64 {
-        self.in_step.fresh().await;
+        self.in_step.wait().await;
         let start_ms = clock_ms() / STEP_MS * STEP_MS;
         self.step_ms.set(Some(start_ms));
         start_ms + STEP_MS
@@ -246,7 +246,7 @@ impl StageRecorder {
     /// Completes the current history step.
     pub(crate) fn close_step(&self) {
         let start_ms = self.step_ms.take().expect("the step was opened");
-        self.in_step.is_fresh.set(false);
+        self.in_step.is_active.set(false);
         self.all_topics.borrow_mut().history.close(start_ms);
         for watched in self.watched.borrow_mut().iter_mut() {
             watched.series.history.close(start_ms);
@@ -289,7 +289,7 @@ impl StageRecorder {
     }
 }
 
-impl Minute {
+impl LatencySnapshot {
     /// Returns the cumulative breakdown of writes at the time of the snapshot.
     pub fn breakdown(&self) -> &Breakdown {
         &self.breakdown
@@ -315,8 +315,8 @@ mod tests {
     const TOPIC: TopicId = TopicId([7; 16]);
 
     fn snapshot(recorder: &StageRecorder, now: Instant) {
-        recorder.in_minute.is_fresh.set(false);
-        recorder.store_snapshot(Minute {
+        recorder.in_minute.is_active.set(false);
+        recorder.store_snapshot(LatencySnapshot {
             at: now,
             stages: std::array::from_fn(|at| recorder.packed(at)),
             breakdown: recorder.breakdown(None),
@@ -366,13 +366,13 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_due_only_after_something_was_recorded() {
+    fn a_snapshot_is_due_only_after_something_was_recorded() {
         let recorder = StageRecorder::new();
-        assert!(block_on(poll_once(recorder.fresh())).is_none());
+        assert!(block_on(poll_once(recorder.wait_for_new_values())).is_none());
         recorder.record(Stage::Ack, TOPIC, 1_000);
-        assert!(block_on(poll_once(recorder.fresh())).is_some());
+        assert!(block_on(poll_once(recorder.wait_for_new_values())).is_some());
         snapshot(&recorder, Instant::now());
-        assert!(block_on(poll_once(recorder.fresh())).is_none());
+        assert!(block_on(poll_once(recorder.wait_for_new_values())).is_none());
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub struct Lender {
 }
 
 /// The receiver of returned loans.
-pub struct Returned(flume::Receiver<ReturningChunks>);
+pub struct LoanReceiver(flume::Receiver<ReturningChunks>);
 
 /// Chunks being returned to their shard. If that shard has ended they are leaked, because no other
 /// thread may drop them.
@@ -69,9 +69,9 @@ impl AsRef<[u8]> for LentChunk {
 
 impl Lender {
     /// Creates a lender and its receiver, which must be served on the same shard.
-    pub fn new() -> (Self, Returned) {
+    pub fn new() -> (Self, LoanReceiver) {
         let (return_to, returned) = flume::unbounded();
-        (Self { return_to }, Returned(returned))
+        (Self { return_to }, LoanReceiver(returned))
     }
 
     /// Returns the same bytes in a form that any shard may hold and drop. Small amounts are copied.
@@ -93,7 +93,7 @@ impl Lender {
     }
 }
 
-impl Returned {
+impl LoanReceiver {
     /// Drops returned chunks until the lender and all loans are gone.
     pub async fn serve(self) {
         while let Ok(chunks) = across(self.0.recv_async()).await {

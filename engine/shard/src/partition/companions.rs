@@ -15,10 +15,10 @@ use super::Partition;
 use crate::planted::{Planted, is_planted};
 
 /// Maximum time for which the first write to a new companion waits for followers to open it.
-const FOLLOWERS_OPENING: Duration = Duration::from_secs(15);
+const FOLLOWER_OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How often that wait checks whether a follower has disconnected from the partition's own log.
-const DISCONNECT_CHECK: Duration = Duration::from_millis(500);
+const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The open logs of a shard that share their in-sync set with other logs.
 #[derive(Default)]
@@ -72,13 +72,13 @@ impl Partition {
         };
         let subscribed = async {
             while !self.unsubscribed_followers().into_iter().all(is_lost) {
-                or(self.log.changed(), sleep(DISCONNECT_CHECK)).await;
+                or(self.log.changed(), sleep(DISCONNECT_CHECK_INTERVAL)).await;
             }
         };
         let ended = async {
-            self.ended().await;
+            self.closed().await;
         };
-        or(subscribed, or(ended, sleep(FOLLOWERS_OPENING))).await;
+        or(subscribed, or(ended, sleep(FOLLOWER_OPEN_TIMEOUT))).await;
     }
 
     /// Proposes the followers that have caught up in every log of the partition. Each log calls

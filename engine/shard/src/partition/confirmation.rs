@@ -15,7 +15,7 @@ pub(super) struct Confirmation {
     /// Signals the callers that arrived after the current query was sent. They wait for the next
     /// query, because the current one may predate what they know.
     next: RefCell<Option<Rc<Signal<bool>>>>,
-    runs: Cell<bool>,
+    is_running: Cell<bool>,
 }
 
 impl Confirmation {
@@ -25,13 +25,13 @@ impl Confirmation {
         query: impl Fn() -> F + 'static,
     ) -> bool {
         let signal = Rc::clone(self.next.borrow_mut().get_or_insert_default());
-        if !self.runs.replace(true) {
+        if !self.is_running.replace(true) {
             let confirmation = Rc::clone(self);
             let task = async move {
                 while let Some(signal) = confirmation.take() {
                     signal.raise(query().await);
                 }
-                confirmation.runs.set(false);
+                confirmation.is_running.set(false);
             };
             // Run in a separate task, because the first caller may be cancelled while others wait.
             spawn(Class::Foreground, task).detach();

@@ -77,7 +77,7 @@ impl Partition {
 
     /// Repairs the log if it is damaged and a repair is possible now.
     pub(crate) fn repair_if_damaged(&self) {
-        if self.ended.raised().is_some() {
+        if self.closed.raised().is_some() {
             return;
         }
         if !self.log.has_damage() {
@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn the_reader_id_is_stable_across_reconnects() {
-        let id_of = |context, id| reader_id(IpAddr::from([127, 0, 0, context]), id);
+        let id_of = |host, id| reader_id(IpAddr::from([127, 0, 0, host]), id);
         assert_eq!(id_of(1, Some("a")), id_of(1, Some("a")));
         assert_ne!(id_of(1, Some("a")), id_of(2, Some("a")));
         assert_ne!(id_of(1, Some("a")), id_of(1, None));

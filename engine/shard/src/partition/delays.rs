@@ -155,10 +155,17 @@ pub(super) fn check_delays(batch: &Unpacked<'_>, max_ms: u64) -> Result<(), Batc
             && records.len() < MAX_LISTED_RECORDS
         {
             let what = error.to_string();
-            records.push(RecordFault { index, what });
+            records.push(RecordFault {
+                index,
+                reason: what,
+            });
         }
     }
-    let Some(RecordFault { index, what }) = records.first() else {
+    let Some(RecordFault {
+        index,
+        reason: what,
+    }) = records.first()
+    else {
         return Ok(());
     };
     let rejection = Rejection::new(ErrorCode::InvalidRecord, format!("record {index}: {what}"));

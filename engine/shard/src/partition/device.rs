@@ -63,7 +63,7 @@ impl Writes<'_> {
     }
 
     /// Keeps the shard awake, if worthwhile, for an awaited write of `len` bytes.
-    pub(super) fn are_awaited(&self, len: usize) {
+    pub(super) fn spin_for_write(&self, len: usize) {
         if Spinner::is_small_transfer(len)
             && let Some(time) = self.device.wait_estimate.next()
         {

@@ -60,7 +60,7 @@ impl Server {
         loop {
             let next = self.0.queue.borrow_mut().pop_front();
             let Some(next) = next else {
-                time_slice.awaiting(self.0.added.notified()).await;
+                time_slice.wait_for(self.0.added.notified()).await;
                 continue;
             };
             if let Some(partition) = next.upgrade() {

@@ -39,7 +39,7 @@ impl Partition {
     /// Returns the transaction that holds back the last stable offset, if there is one and this
     /// broker is the leader. Logs a warning once if it has been open for longer than `max_timeout`
     /// plus a grace period.
-    pub async fn held_back(&self, max_timeout: Duration) -> Option<BlockingTransaction> {
+    pub async fn blocking_transaction(&self, max_timeout: Duration) -> Option<BlockingTransaction> {
         let high_watermark = self.high_watermark();
         let stable_end = self.log.last_stable_offset(high_watermark);
         if stable_end >= high_watermark || !self.is_leader() {

@@ -52,7 +52,7 @@ impl Partition {
             return;
         }
         let ended = async {
-            self.ended().await;
+            self.closed().await;
         };
         or(self.settle_while_delayed(end), or(ended, sleep(delay))).await;
     }

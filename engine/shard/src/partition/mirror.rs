@@ -7,16 +7,16 @@ use super::{BatchInput, Partition};
 
 impl Partition {
     /// Admits the source's batches while the topic is copied, and producers after its promotion.
-    pub(super) fn admit_to_mirror(&self, sent: BatchInput<'_>) -> Result<(), Rejection> {
+    pub(super) fn admit_to_mirror(&self, batch: BatchInput<'_>) -> Result<(), Rejection> {
         let settings = self.log.settings();
         let Some(state) = &settings.mirror else {
             return Ok(());
         };
         let is_older = || {
-            let stamp = sent.stamp();
+            let stamp = batch.stamp();
             stamp.is_some_and(|it| (0..state.first_producer_id.0).contains(&it.id.0))
         };
-        let (code, reason) = match (sent, state.stage) {
+        let (code, reason) = match (batch, state.stage) {
             (BatchInput::Marker(..), _) => return Ok(()),
             (BatchInput::Mirrored(..), stage) if stage.copies() => return Ok(()),
             (BatchInput::Mirrored(..), _) => (ErrorCode::PolicyViolation, "the copy has stopped"),

@@ -96,7 +96,7 @@ pub use stats::ProducedTotals;
 use tier_status::UploadLink;
 pub use tier_status::{BacklogCause, Tier, TierStatus};
 pub(crate) use tier_status::{Comparison, StoreRepair, UploadProgress};
-use waiting::{PendingAcks, Unsettled};
+use waiting::{PendingAcks, UnsettledFrame};
 pub use watchers::Watcher;
 use watchers::Watchers;
 use writer::WriterState;
@@ -135,7 +135,7 @@ pub struct Partition {
     /// Whether the partition is on the dirty list.
     is_dirty: Cell<bool>,
     confirmation: Rc<Confirmation>,
-    ended: Signal<ErrorCode>,
+    closed: Signal<ErrorCode>,
     stats: PartitionStats,
     context: Rc<ReplicaContext>,
 }
@@ -202,7 +202,7 @@ pub struct ProducedBatch<'a> {
     /// Arrival time of the last byte.
     pub received_at: Instant,
     /// Time at which the batch left the queue.
-    pub turn: Instant,
+    pub dequeued_at: Instant,
     /// Additional memory, if the topic stores the batch in a larger form than it was sent.
     pub growth: Option<Permit>,
     /// The recipient of the result.
@@ -215,7 +215,7 @@ pub struct ProducedBatch<'a> {
 
 /// Splits the result of [`Partition::check_frame`] into the permit for the frame's growth and the
 /// validation result.
-pub fn checked(
+pub fn split_check_result(
     result: Result<Option<Permit>, ErrorCode>,
 ) -> (Option<Permit>, Result<(), ErrorCode>) {
     match result {
@@ -264,7 +264,7 @@ impl Partition {
             watchers: Watchers::default(),
             is_dirty: Cell::new(false),
             confirmation: Rc::default(),
-            ended: Signal::default(),
+            closed: Signal::default(),
             stats: PartitionStats::new(id.topic, context.metrics.clone(), readable),
             context: Rc::clone(context),
         });
@@ -329,7 +329,7 @@ impl Partition {
 
     /// Counts the data sent to a consumer in the metrics.
     pub fn count_consumed(&self, run: &crate::pages::Run) {
-        self.stats.consumed(run, self.is_follower());
+        self.stats.count_consumed(run, self.is_follower());
     }
 
     /// Returns the bytes sent to consumers since the partition was opened.
@@ -377,29 +377,29 @@ impl Partition {
     }
 
     /// Waits until the partition is closed, and returns the reason.
-    pub async fn ended(&self) -> ErrorCode {
-        self.ended.wait().await
+    pub async fn closed(&self) -> ErrorCode {
+        self.closed.wait().await
     }
 
     /// Returns the reason why the partition was closed, if it was.
     pub fn close_reason(&self) -> Option<ErrorCode> {
-        self.ended.raised()
+        self.closed.raised()
     }
 
     /// Closes the partition for all users. Produce requests that still wait fail, because no
     /// further replica progress will arrive.
-    pub fn end(&self, reason: ErrorCode) {
+    pub fn close(&self, reason: ErrorCode) {
         if is_planted(Planted::UnnotifiedWaiters) {
-            self.ended.raise(reason);
+            self.closed.raise(reason);
             return self.end_sessions();
         }
         self.settle();
-        self.ended.raise(reason);
+        self.closed.raise(reason);
         for acks in [Acks::All, Acks::Leader] {
-            self.lose(acks, Offset::ZERO, reason);
+            self.fail_above(acks, Offset::ZERO, reason);
         }
         self.end_sessions();
-        self.context.problems.note(
+        self.context.problems.record(
             self.id,
             None,
             &self.directory().full_files,
@@ -425,26 +425,26 @@ impl Partition {
         {
             let changed = self.log.changed();
             let ended = async {
-                self.ended().await;
+                self.closed().await;
             };
             or(changed, ended).await;
         }
     }
 
-    /// Appends a batch. Unless this returns an error, the batch's place is settled later.
+    /// Appends a batch. Unless this returns an error, the batch's slot is settled later.
     ///
     /// # Errors
     /// The reason why the batch is rejected.
     pub fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Rejection> {
-        let (sent, dequeued_at) = (produced.sent, produced.turn);
+        let (sent, dequeued_at) = (produced.sent, produced.dequeued_at);
         let mut trace = Trace::begin(sent.batch_len(), produced.reception);
         self.stats
-            .spent(&mut trace, Stage::Queue, dequeued_at - produced.received_at);
-        let result = self.take(sent, produced.acks);
+            .record_stage(&mut trace, Stage::Queue, dequeued_at - produced.received_at);
+        let result = self.admit_and_append(sent, produced.acks);
         let appended = millrace_runtime::now();
         self.stats
-            .spent(&mut trace, Stage::Append, appended - dequeued_at);
-        let stored = result.inspect_err(|rejection| self.stats.rejected(rejection.code))?;
+            .record_stage(&mut trace, Stage::Append, appended - dequeued_at);
+        let stored = result.inspect_err(|rejection| self.stats.count_rejected(rejection.code))?;
         for memory in [produced.memory, produced.growth].into_iter().flatten() {
             self.memory.hold(stored.next_offset, memory);
         }
@@ -459,12 +459,12 @@ impl Partition {
         Ok(())
     }
 
-    fn take(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Rejection> {
+    fn admit_and_append(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Rejection> {
         self.fail_rolled_back();
         self.check_order(|| sent.stamp())
             .map_err(|code| Rejection::new(code, "an earlier batch was rejected"))?;
         let admitted = self.admit(acks);
-        let admitted = admitted.map_err(|code| Rejection::new(code, not_admitted(code)));
+        let admitted = admitted.map_err(|code| Rejection::new(code, admission_error_message(code)));
         let result = admitted.and_then(|()| {
             if !self.directory.borrow().accepts_produced(&self.log) {
                 return Err(self
@@ -525,7 +525,7 @@ impl Partition {
 
     /// Counts a frame that was rejected before it reached the log.
     pub fn count_rejected(&self, code: ErrorCode) {
-        self.stats.rejected(code);
+        self.stats.count_rejected(code);
     }
 
     /// Builds an error whose message names the partition and, if it is the cause, the full disk.
@@ -562,18 +562,18 @@ impl Partition {
     ) {
         // The other companions hold the broker's own records, which are not the topic's traffic.
         if matches!(self.id.companion_kind(), None | Some(Companion::Waiting)) {
-            self.stats.appended(&stored, trace.len);
+            self.stats.count_appended(&stored, trace.len);
         }
         let log_start = self.log.log_start();
-        let frame = Unsettled {
+        let frame = UnsettledFrame {
             end: stored.next_offset,
             ack: Ack::appended(stored.base_offset, stored.append_timestamp, log_start),
             producer: stored.producer,
             completion,
             slot,
             trace,
-            appended: now,
-            durable: None,
+            appended_at: now,
+            durable_at: None,
         };
         self.waiting.push(acks, frame);
         // A duplicate, or any frame with write.caching, may be acknowledged at once.
@@ -601,7 +601,7 @@ impl Partition {
 }
 
 /// Returns the error message for a frame that is not admitted.
-fn not_admitted(code: ErrorCode) -> &'static str {
+fn admission_error_message(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::NotLeaderOrFollower => "this broker does not lead the partition",
         ErrorCode::KafkaStorageError => "the log has failed, and no other replica can lead",

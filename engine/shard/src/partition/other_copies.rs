@@ -58,7 +58,7 @@ impl OtherCopies {
     }
 
     /// Records that a replica has requested the damaged records and therefore lacks them.
-    pub(super) fn lacks(&mut self, replica: BrokerId, now: Instant) {
+    pub(super) fn record_missing(&mut self, replica: BrokerId, now: Instant) {
         self.eligible.retain(|id| *id != replica);
         self.others.retain(|id| *id != replica);
         if self.eligible.is_empty() {
@@ -85,10 +85,10 @@ mod tests {
         assert!(!copies.is_awaited(now));
         copies.assign(REPLICAS[0], &REPLICAS, &[REPLICAS[1]]);
         assert!(copies.is_awaited(now + 100 * RESTART_TIMEOUT));
-        copies.lacks(REPLICAS[1], now);
+        copies.record_missing(REPLICAS[1], now);
         assert!(copies.is_awaited(now + RESTART_TIMEOUT / 2));
         assert!(!copies.is_awaited(now + RESTART_TIMEOUT));
-        copies.lacks(REPLICAS[2], now);
+        copies.record_missing(REPLICAS[2], now);
         assert!(!copies.is_awaited(now));
     }
 }

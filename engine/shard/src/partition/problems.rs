@@ -54,7 +54,7 @@ pub struct ProblemReport {
     /// Wall-clock time at which the problem was detected.
     pub since: Timestamp,
     /// A description without the topic name.
-    pub what: Arc<str>,
+    pub description: Arc<str>,
 }
 
 /// The current problems of a shard's logs.
@@ -68,7 +68,7 @@ pub struct LogProblems {
 struct ProblemEntry {
     kind: ProblemKind,
     since: Timestamp,
-    what: Arc<str>,
+    description: Arc<str>,
     /// Reports that the disk is full.
     _full: Option<FullFile>,
 }
@@ -86,7 +86,7 @@ pub enum ProblemChange {
 
 impl LogProblems {
     /// Records a log's current problem, or `None` if the log is healthy.
-    pub fn note(
+    pub fn record(
         &self,
         log: LogId,
         problem: Option<&LogProblem>,
@@ -120,7 +120,7 @@ impl LogProblems {
             ProblemEntry {
                 kind,
                 since,
-                what: description,
+                description,
                 _full,
             },
         );
@@ -142,7 +142,9 @@ impl LogProblems {
     /// Returns a description of the log's problem, if any.
     pub fn of(&self, log: LogId) -> Option<String> {
         let by_log = self.by_log.borrow();
-        by_log.get(&log).map(|by_log| by_log.what.to_string())
+        by_log
+            .get(&log)
+            .map(|by_log| by_log.description.to_string())
     }
 
     /// Returns all problems with their topic names, ordered by log ID.
@@ -154,7 +156,7 @@ impl LogProblems {
             partition: log.parent().partition,
             kind: by_log.kind,
             since: by_log.since,
-            what: Arc::clone(&by_log.what),
+            description: Arc::clone(&by_log.description),
         };
         by_log.iter().map(problem).collect()
     }
@@ -176,21 +178,21 @@ mod tests {
         let since = || problems.by_log.borrow().get(&log).map(|entry| entry.since);
         let full = LogProblem::Latched(Latch::Full);
         let failed = LogProblem::Latched(Latch::Failed("EIO".into()));
-        let note =
-            |problem, now| problems.note(log, problem, &FullFiles::default(), Timestamp(now));
-        assert_eq!(note(None, 1), ProblemChange::Unchanged);
+        let record =
+            |problem, now| problems.record(log, problem, &FullFiles::default(), Timestamp(now));
+        assert_eq!(record(None, 1), ProblemChange::Unchanged);
         assert_eq!(
-            note(Some(&full), 2),
+            record(Some(&full), 2),
             ProblemChange::Started(ProblemKind::DiskFull)
         );
-        assert_eq!(note(Some(&full), 3), ProblemChange::Unchanged);
+        assert_eq!(record(Some(&full), 3), ProblemChange::Unchanged);
         assert_eq!(since(), Some(Timestamp(2)));
         assert_eq!(
-            note(Some(&failed), 4),
+            record(Some(&failed), 4),
             ProblemChange::Started(ProblemKind::Failed)
         );
         assert_eq!((since(), problems.has(log)), (Some(Timestamp(4)), true));
-        assert_eq!(note(None, 5), ProblemChange::Ended(ProblemKind::Failed));
+        assert_eq!(record(None, 5), ProblemChange::Ended(ProblemKind::Failed));
         assert!(!problems.has(log));
     }
 }

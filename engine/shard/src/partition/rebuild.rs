@@ -1,6 +1,6 @@
 //! Copies the damaged ranges of a log from the other replicas, whatever their role, or the bucket.
 //!
-//! This removes nothing, so it precedes the remedies of [`super::damage`], which truncate or skip.
+//! This removes nothing, so it precedes the repair actions of [`super::damage`], which truncate or skip.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -175,7 +175,7 @@ impl Partition {
         self.log.has_damage()
             && !will_resign
             && self.repair.failed_rebuild.get() != Some(self.repair.action())
-            && self.ended.raised().is_none()
+            && self.closed.raised().is_none()
             && self.sources().is_some()
     }
 

@@ -68,27 +68,27 @@ pub(super) const MAX_LISTED_RECORDS: usize = 100;
 const FIRST_BATCHES: u32 = 64;
 
 /// After those, one in this many batches is decompressed.
-const ONE_IN: u32 = 128;
+const SAMPLE_INTERVAL: u32 = 128;
 
 thread_local! {
     /// This shard's permits for the blocking threads.
-    static TURNS: MemoryBudget = MemoryBudget::new(MAX_OFFLOADED_BATCHES, usize::MAX);
+    static OFFLOAD_PERMITS: MemoryBudget = MemoryBudget::new(MAX_OFFLOADED_BATCHES, usize::MAX);
     /// Allows one batch per shard to grow although the memory budget is exhausted.
     static OVERDRAFT: MemoryBudget = MemoryBudget::new(1, usize::MAX);
     /// The codec state of each shard and each blocking thread.
-    static TOOLS: RefCell<Codecs> = RefCell::default();
+    static CODECS: RefCell<Codecs> = RefCell::default();
 }
 
 #[derive(Default)]
 struct Codecs {
-    scratch: Decompressor,
+    decompressor: Decompressor,
     compressor: Compressor,
 }
 
 impl Codecs {
     fn shrink(&mut self) {
-        if self.scratch.capacity() > MAX_RETAINED_BYTES {
-            self.scratch = Decompressor::new();
+        if self.decompressor.capacity() > MAX_RETAINED_BYTES {
+            self.decompressor = Decompressor::new();
         }
     }
 }
@@ -130,7 +130,7 @@ impl ValidationSampler {
         }
         let sent = self.0.get();
         self.0.set(sent.checked_add(1).unwrap_or(FIRST_BATCHES));
-        match sent < FIRST_BATCHES || sent.is_multiple_of(ONE_IN) {
+        match sent < FIRST_BATCHES || sent.is_multiple_of(SAMPLE_INTERVAL) {
             true => ValidationLevel::Records,
             false => ValidationLevel::Header,
         }
@@ -148,7 +148,7 @@ enum Inspection {
     /// Pass the batch to the log, which reports any remaining errors.
     Accepted,
     /// Store this batch instead.
-    Instead(Bytes),
+    Converted(Bytes),
     Rejected(BatchRejection),
     /// The inspection would exceed the caller's limit.
     OverLimit,
@@ -196,17 +196,17 @@ impl Partition {
             0 => FILTER_LIMIT,
             _ => millrace_delays::MAX_BATCH_BYTES,
         };
-        let looking = {
+        let inspect = {
             let batch = batch.clone();
             move || match requirements.inspect(&batch, validation, limit) {
                 Inspection::OverLimit => requirements.inspect_in_parts(&batch),
                 inspection => inspection,
             }
         };
-        let turns = TURNS.with(MemoryBudget::clone);
+        let permits = OFFLOAD_PERMITS.with(MemoryBudget::clone);
         // Held until the growth is charged, which bounds the number of uncharged batches.
-        let _permit = turns.acquire(1).await;
-        let inspected = blocking(looking).await;
+        let _permit = permits.acquire(1).await;
+        let inspected = blocking(inspect).await;
         let sent = batch.len();
         if let Some(result) = self.validation_result(inspected, batch) {
             result?;
@@ -217,24 +217,24 @@ impl Partition {
             return Ok(None);
         }
         let message = format!("the records decompress to more than {limit} bytes");
-        self.stats.rejected(ErrorCode::MessageTooLarge);
+        self.stats.count_rejected(ErrorCode::MessageTooLarge);
         Err(Rejection::new(ErrorCode::MessageTooLarge, message).into())
     }
 
-    /// Applies [`Self::check_records`] to the batch in a complete frame from `client`.
+    /// Applies [`Self::check_records`] to the batch in a complete frame from `sampler`.
     ///
     /// # Errors
     /// The reason why the frame is rejected.
     pub async fn check_frame(
         &self,
         frame: &mut Vec<Bytes>,
-        client: &ValidationSampler,
+        sampler: &ValidationSampler,
         budget: &MemoryBudget,
     ) -> Result<Option<Permit>, ErrorCode> {
         let Some(header) = header_of_frame(frame) else {
             return Ok(None);
         };
-        let validation = client.validation(header.compression);
+        let validation = sampler.validation(header.compression);
         let requirements = self.requirements();
         if requirements.reason(&header, validation).is_none() {
             return Ok(None);
@@ -243,7 +243,7 @@ impl Partition {
         let mut batch = sent.clone();
         let checked = self.check_records(&mut batch, validation, budget).await;
         let growth = checked.map_err(|rejected| {
-            client.restart_validation();
+            sampler.restart_validation();
             rejected.rejection.code
         })?;
         // A client seals its frames for the partition, not for the waiting log.
@@ -259,15 +259,15 @@ impl Partition {
     /// Identifies the records that made the log reject a batch, if the batch is small enough to
     /// inspect on the shard.
     pub fn find_invalid_records(&self, rejection: Rejection, batch: &[u8]) -> BatchRejection {
-        let is_of_records = matches!(
+        let is_record_error = matches!(
             rejection.code,
             ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp
         );
         let records = match RecordBatch::check(batch) {
-            Ok(batch) if is_of_records && batch.bytes().len() <= MAX_INLINE_BYTES => {
+            Ok(batch) if is_record_error && batch.bytes().len() <= MAX_INLINE_BYTES => {
                 let rules = self.requirements().rules();
-                TOOLS.with_borrow_mut(|codecs| {
-                    let decompressed = batch.unpack(&mut codecs.scratch, MAX_INLINE_BYTES);
+                CODECS.with_borrow_mut(|codecs| {
+                    let decompressed = batch.unpack(&mut codecs.decompressor, MAX_INLINE_BYTES);
                     decompressed.map_or_else(
                         |_| Vec::new(),
                         |all| all.faults(&rules, MAX_LISTED_RECORDS).1,
@@ -292,12 +292,12 @@ impl Partition {
     ) -> Option<Result<(), BatchRejection>> {
         match inspected {
             Inspection::Accepted => Some(Ok(())),
-            Inspection::Instead(other) => {
+            Inspection::Converted(other) => {
                 *batch = other;
                 Some(Ok(()))
             }
             Inspection::Rejected(rejected) => {
-                self.stats.rejected(rejected.rejection.code);
+                self.stats.count_rejected(rejected.rejection.code);
                 Some(Err(rejected))
             }
             Inspection::OverLimit => None,
@@ -358,10 +358,10 @@ impl TopicRequirements {
         {
             return Some(Reason::Recompress(codec));
         }
-        let is_packed = header.compression != Compression::None;
-        let contradicts_itself = header.max_timestamp < header.base_timestamp;
-        let is_suspect = validation == ValidationLevel::Records || contradicts_itself;
-        (self.needs_key || self.max_delay_ms > 0 || is_packed && is_suspect)
+        let is_compressed = header.compression != Compression::None;
+        let is_inconsistent = header.max_timestamp < header.base_timestamp;
+        let is_suspect = validation == ValidationLevel::Records || is_inconsistent;
+        (self.needs_key || self.max_delay_ms > 0 || is_compressed && is_suspect)
             .then_some(Reason::Validate)
     }
 
@@ -389,8 +389,8 @@ impl TopicRequirements {
         let Some(reason) = self.reason(batch.header(), validation) else {
             return Inspection::Accepted;
         };
-        let inspected = TOOLS.with_borrow_mut(|codecs| {
-            let records = match batch.unpack(&mut codecs.scratch, limit) {
+        let inspected = CODECS.with_borrow_mut(|codecs| {
+            let records = match batch.unpack(&mut codecs.decompressor, limit) {
                 Ok(records) => records,
                 Err(BatchError::Compression(CompressionError::TooLarge { .. })) => {
                     return Inspection::OverLimit;
@@ -419,16 +419,16 @@ impl TopicRequirements {
                 Reason::Recompress(codec) => records
                     .recompress(codec, self.levels.of(codec), latest, &mut codecs.compressor)
                     .map(Some),
-                Reason::Validate => Ok(self.redated(&batch, latest)),
+                Reason::Validate => Ok(self.correct_max_timestamp(&batch, latest)),
             };
             match stored {
                 Ok(None) => Inspection::Accepted,
-                Ok(Some(other)) => Inspection::Instead(other.into()),
+                Ok(Some(other)) => Inspection::Converted(other.into()),
                 Err(error) => Inspection::Rejected(rejection(&error).into()),
             }
         });
         // Release a large buffer, because the next batch may not come soon.
-        TOOLS.with_borrow_mut(Codecs::shrink);
+        CODECS.with_borrow_mut(Codecs::shrink);
         inspected
     }
 
@@ -444,8 +444,8 @@ impl TopicRequirements {
         };
         match self.validate_records(batch.header(), batch.survey_in_parts()) {
             Ok(latest) => self
-                .redated(&batch, latest)
-                .map_or(Inspection::Accepted, |it| Inspection::Instead(it.into())),
+                .correct_max_timestamp(&batch, latest)
+                .map_or(Inspection::Accepted, |it| Inspection::Converted(it.into())),
             Err(rejection) => Inspection::Rejected(rejection.into()),
         }
     }
@@ -454,13 +454,15 @@ impl TopicRequirements {
     fn validate_records(
         &self,
         header: &BatchHeader,
-        survey: Result<RecordSummary, BatchError>,
+        summary: Result<RecordSummary, BatchError>,
     ) -> Result<Timestamp, Rejection> {
-        let survey = survey.map_err(|error| rejection(&error))?;
-        let times = self.limits.check_times(header, &survey, clock::timestamp());
+        let summary = summary.map_err(|error| rejection(&error))?;
+        let times = self
+            .limits
+            .check_timestamps(header, &summary, clock::timestamp());
         times.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
-        match self.needs_key && survey.any_keyless {
-            false => Ok(survey.latest),
+        match self.needs_key && summary.any_keyless {
+            false => Ok(summary.latest),
             true => {
                 let message =
                     "the batch has records without a key, which a compacted topic requires";
@@ -471,10 +473,10 @@ impl TopicRequirements {
 
     /// Returns a corrected copy of a compressed batch whose header has the wrong maximum timestamp.
     /// The log corrects uncompressed batches itself.
-    fn redated(&self, batch: &RecordBatch<'_>, latest: Timestamp) -> Option<Vec<u8>> {
+    fn correct_max_timestamp(&self, batch: &RecordBatch<'_>, latest: Timestamp) -> Option<Vec<u8>> {
         let uses_create_time = self.limits.timestamp_type == TimestampType::CreateTime;
-        let is_packed = batch.compression() != Compression::None;
-        (uses_create_time && is_packed)
+        let is_compressed = batch.compression() != Compression::None;
+        (uses_create_time && is_compressed)
             .then(|| batch.redated(latest))
             .flatten()
     }
@@ -672,7 +674,7 @@ mod tests {
             let wrong = patched(&valid, 35, &i64::to_be_bytes(wrong));
             assert_eq!(
                 inspect(&topic(), &wrong, MAX_INLINE_BYTES),
-                Inspection::Instead(valid.clone())
+                Inspection::Converted(valid.clone())
             );
         }
     }
@@ -688,7 +690,7 @@ mod tests {
                 let batch = batch(&[None, Some(b"k")], &[b'x'; 500], sent);
                 let stored = match inspect(&settings, &batch, MAX_INLINE_BYTES) {
                     Inspection::Accepted => batch.clone(),
-                    Inspection::Instead(other) => other,
+                    Inspection::Converted(other) => other,
                     other => panic!("{other:?}"),
                 };
                 assert_eq!(stored == batch, sent == codec);
@@ -722,19 +724,19 @@ mod tests {
 
     #[test]
     fn full_validation_applies_initially_and_after_an_error() {
-        let client = ValidationSampler::default();
+        let sampler = ValidationSampler::default();
         let fully_validated = |count| {
-            let validations = (0..count).map(|_| client.validation(Compression::Zstd));
+            let validations = (0..count).map(|_| sampler.validation(Compression::Zstd));
             validations
                 .filter(|level| *level == ValidationLevel::Records)
                 .count()
         };
         assert_eq!(fully_validated(FIRST_BATCHES), FIRST_BATCHES as usize);
-        assert_eq!(fully_validated(10 * ONE_IN), 10);
-        client.restart_validation();
+        assert_eq!(fully_validated(10 * SAMPLE_INTERVAL), 10);
+        sampler.restart_validation();
         assert_eq!(fully_validated(FIRST_BATCHES), FIRST_BATCHES as usize);
         assert_eq!(
-            client.validation(Compression::None),
+            sampler.validation(Compression::None),
             ValidationLevel::Header
         );
     }

@@ -16,7 +16,7 @@ pub(super) struct RepairState {
     /// Depends on the in-sync set.
     action: Cell<RepairAction>,
     is_running: Cell<bool>,
-    /// The remedy that applied when the other replicas could not supply the damaged records.
+    /// The action that applied when the other replicas could not supply the damaged records.
     pub(super) failed_rebuild: Cell<Option<RepairAction>>,
     /// Whether all of them responded then, so that none is worth waiting for.
     pub(super) is_lost: Cell<bool>,
@@ -36,7 +36,7 @@ impl RepairState {
         }
     }
 
-    /// Updates the remedy of the replica on broker `local_id` from the in-sync and eligible replicas.
+    /// Updates the action of the replica on broker `local_id` from the in-sync and eligible replicas.
     pub(super) fn assign(
         &self,
         local_id: BrokerId,
@@ -70,7 +70,7 @@ impl RepairState {
     pub(super) fn record_missing_copy(&self, follower: BrokerId) {
         self.other_copies
             .borrow_mut()
-            .lacks(follower, millrace_runtime::now());
+            .record_missing(follower, millrace_runtime::now());
     }
 
     /// Marks a repair as in progress. Returns `false` if one is in progress already.
@@ -113,7 +113,7 @@ pub enum RepairAction {
 }
 
 impl RepairAction {
-    /// Returns the remedy for the replica on `broker`.
+    /// Returns the action for the replica on `broker`.
     pub fn for_replica(
         broker: BrokerId,
         in_sync: &BTreeSet<BrokerId>,

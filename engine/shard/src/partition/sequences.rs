@@ -57,7 +57,7 @@ impl Partition {
         code: ErrorCode,
     ) {
         if let Some(stamp) = stamp() {
-            self.context.rejected_sequences.note(self.id, stamp, code);
+            self.context.rejected_sequences.record(self.id, stamp, code);
         }
     }
 }

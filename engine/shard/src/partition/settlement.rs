@@ -8,7 +8,7 @@ use millrace_replication::partition::Acks;
 
 use super::Partition;
 use super::problems::{ProblemChange, ProblemKind};
-use super::waiting::Unsettled;
+use super::waiting::UnsettledFrame;
 use crate::budget::Permit;
 use crate::clock;
 use crate::lane::Outcome;
@@ -37,7 +37,7 @@ impl Partition {
         if self.log.is_latched() {
             self.memory.release_all();
             for acks in [Acks::All, Acks::Leader] {
-                self.lose(acks, own_end, ErrorCode::KafkaStorageError);
+                self.fail_above(acks, own_end, ErrorCode::KafkaStorageError);
             }
         }
         let readable_end = self.log.readable_end().min(high_watermark);
@@ -59,7 +59,7 @@ impl Partition {
         if !self.reports.record_problem(problem.as_ref()) {
             return;
         }
-        let change = self.context.problems.note(
+        let change = self.context.problems.record(
             self.id,
             problem.as_ref(),
             &self.directory().full_files,
@@ -94,14 +94,14 @@ impl Partition {
     }
 
     /// Acknowledges a frame that has reached the required replicas.
-    fn acknowledge(&self, frame: Unsettled, acks: Acks, now: Instant) {
+    fn acknowledge(&self, frame: UnsettledFrame, acks: Acks, now: Instant) {
         let mut trace = frame.trace;
-        let durable = frame.durable.unwrap_or(now);
+        let durable = frame.durable_at.unwrap_or(now);
         self.stats
-            .spent(&mut trace, Stage::Device, durable - frame.appended);
+            .record_stage(&mut trace, Stage::Device, durable - frame.appended_at);
         if acks == Acks::All && !self.is_only_replica() {
             self.stats
-                .spent(&mut trace, Stage::Replicate, now - durable);
+                .record_stage(&mut trace, Stage::Replicate, now - durable);
             self.context.follower_waits.record(now - durable);
         }
         let (ack, due) = (frame.ack, now);
@@ -111,10 +111,10 @@ impl Partition {
 
     /// Fails the frames with this `acks` level that end above `end`. They are lost, or their
     /// outcome is unknown.
-    pub(super) fn lose(&self, acks: Acks, end: Offset, code: ErrorCode) {
+    pub(super) fn fail_above(&self, acks: Acks, end: Offset, code: ErrorCode) {
         for frame in self.waiting.take_above(acks, end) {
             self.record_rejected(|| frame.producer, code);
-            self.stats.rejected(code);
+            self.stats.count_rejected(code);
             let outcome = Outcome::rejected(code, self.log.log_start());
             frame.completion.settle(frame.slot, outcome);
         }
@@ -152,7 +152,7 @@ impl Partition {
         self.settle();
         self.memory.release_all();
         for acks in [Acks::All, Acks::Leader] {
-            self.lose(acks, self.log.ack_end(), ErrorCode::RequestTimedOut);
+            self.fail_above(acks, self.log.ack_end(), ErrorCode::RequestTimedOut);
         }
         // Wake the batches that wait for room.
         self.log.notify();

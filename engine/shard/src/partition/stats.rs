@@ -44,14 +44,14 @@ impl PartitionStats {
     }
 
     /// Records the time that a batch spent in a stage.
-    pub(super) fn spent(&self, trace: &mut Trace, stage: Stage, time: Duration) {
+    pub(super) fn record_stage(&self, trace: &mut Trace, stage: Stage, time: Duration) {
         let nanos = nanos(time);
         trace.set(stage, nanos);
         self.metrics.record(stage, self.topic, nanos);
     }
 
     /// Counts an appended batch of `len` bytes.
-    pub(super) fn appended(&self, appended: &Appended, len: u32) {
+    pub(super) fn count_appended(&self, appended: &Appended, len: u32) {
         let records = appended.next_offset.0 - appended.base_offset.0;
         if appended.duplicate {
             self.metrics.count(Counter::Duplicates);
@@ -59,7 +59,7 @@ impl PartitionStats {
             self.metrics.count(Counter::BatchesIn);
             self.metrics.add(Counter::RecordsIn, records);
             self.metrics.add(Counter::BytesIn, u64::from(len));
-            self.traffic(Traffic {
+            self.add_traffic(Traffic {
                 in_bytes: u64::from(len),
                 in_records: records,
                 ..Traffic::default()
@@ -73,7 +73,7 @@ impl PartitionStats {
     }
 
     /// Counts the data sent to a consumer.
-    pub(super) fn consumed(&self, run: &Run, as_follower: bool) {
+    pub(super) fn count_consumed(&self, run: &Run, as_follower: bool) {
         let bytes = run.as_bytes();
         let (mut batches, mut records, mut len) = (0, 0, 0);
         for batch in run.batches() {
@@ -88,7 +88,7 @@ impl PartitionStats {
         if as_follower {
             self.metrics.add(Counter::FollowerRecordsOut, records);
         }
-        self.traffic(Traffic {
+        self.add_traffic(Traffic {
             out_bytes: len,
             out_records: records,
             ..Traffic::default()
@@ -96,7 +96,7 @@ impl PartitionStats {
     }
 
     #[inline]
-    fn traffic(&self, traffic: Traffic) {
+    fn add_traffic(&self, traffic: Traffic) {
         let totals = self
             .topic_totals
             .get_or_init(|| self.metrics.topics().of(self.topic));
@@ -107,8 +107,8 @@ impl PartitionStats {
     }
 
     /// Counts a rejected batch.
-    pub(super) fn rejected(&self, code: ErrorCode) {
-        self.metrics.rejected(code);
+    pub(super) fn count_rejected(&self, code: ErrorCode) {
+        self.metrics.count_rejected_append(code);
     }
 
     pub(super) fn count(&self, counter: Counter) {

@@ -290,12 +290,12 @@ impl<'a> Tier<'a> {
 
     /// Admits only markers, because their transactions may be what holds the backlog.
     #[cold]
-    pub(super) fn admit_with_backlog(self, sent: BatchInput<'_>) -> Result<(), Rejection> {
+    pub(super) fn admit_with_backlog(self, batch: BatchInput<'_>) -> Result<(), Rejection> {
         let reason = match self.comparison() {
             Comparison::Differs => "the log does not match the records in remote storage",
             _ => "the disk is nearly full, and uploads to remote storage have fallen behind",
         };
-        match sent {
+        match batch {
             BatchInput::Marker(..) => Ok(()),
             _ => Err(self
                 .partition

@@ -16,7 +16,7 @@ use crate::lane::{LaneSlot, Settle};
 use crate::trace::Trace;
 
 /// An appended frame whose outcome is not known yet.
-pub(super) struct Unsettled {
+pub(super) struct UnsettledFrame {
     /// The offset after its last record.
     pub(super) end: Offset,
     /// The acknowledgement to send if the frame is stored.
@@ -27,14 +27,14 @@ pub(super) struct Unsettled {
     pub(super) slot: LaneSlot,
     /// The stage timings up to the append.
     pub(super) trace: Trace,
-    pub(super) appended: Instant,
+    pub(super) appended_at: Instant,
     /// The time at which the frame became durable locally, if it still waits for followers.
-    pub(super) durable: Option<Instant>,
+    pub(super) durable_at: Option<Instant>,
 }
 
 #[derive(Default)]
 struct AckQueue {
-    frames: RefCell<VecDeque<Unsettled>>,
+    frames: RefCell<VecDeque<UnsettledFrame>>,
     /// Number of frames at the front that are durable locally and wait for followers.
     awaiting_followers: Cell<usize>,
 }
@@ -47,43 +47,45 @@ pub(super) struct PendingAcks {
 }
 
 impl PendingAcks {
-    pub(super) fn push(&self, acks: Acks, frame: Unsettled) {
+    pub(super) fn push(&self, acks: Acks, frame: UnsettledFrame) {
         self.queue(acks).frames.borrow_mut().push_back(frame);
     }
 
     /// Removes and returns the first frame if it ends at or below `end`.
-    pub(super) fn pop_below(&self, acks: Acks, end: Offset) -> Option<Unsettled> {
-        let line = self.queue(acks);
-        let frame = line
+    pub(super) fn pop_below(&self, acks: Acks, end: Offset) -> Option<UnsettledFrame> {
+        let queue = self.queue(acks);
+        let frame = queue
             .frames
             .borrow_mut()
             .pop_front_if(|frame| frame.end <= end)?;
-        if frame.durable.is_some() {
-            line.awaiting_followers
-                .set(line.awaiting_followers.get() - 1);
+        if frame.durable_at.is_some() {
+            queue
+                .awaiting_followers
+                .set(queue.awaiting_followers.get() - 1);
         }
         Some(frame)
     }
 
     /// Records `now` as the time at which the `acks=all` frames up to `end` became durable locally.
     pub(super) fn record_durable(&self, end: Offset, now: Instant) {
-        let line = &self.acks_all;
-        let durable_count = line.awaiting_followers.get();
-        let mut frames = line.frames.borrow_mut();
+        let queue = &self.acks_all;
+        let durable_count = queue.awaiting_followers.get();
+        let mut frames = queue.frames.borrow_mut();
         let new = frames.iter_mut().skip(durable_count);
         let new = new.take_while(|frame| frame.end <= end);
-        let count = new.map(|frame| frame.durable = Some(now)).count();
-        line.awaiting_followers.set(durable_count + count);
+        let count = new.map(|frame| frame.durable_at = Some(now)).count();
+        queue.awaiting_followers.set(durable_count + count);
     }
 
     /// Removes and returns the frames of this `acks` level that end above `end`.
-    pub(super) fn take_above(&self, acks: Acks, end: Offset) -> VecDeque<Unsettled> {
-        let line = self.queue(acks);
-        let mut frames = line.frames.borrow_mut();
+    pub(super) fn take_above(&self, acks: Acks, end: Offset) -> VecDeque<UnsettledFrame> {
+        let queue = self.queue(acks);
+        let mut frames = queue.frames.borrow_mut();
         let keep = frames.iter().take_while(|frame| frame.end <= end).count();
         let removed = frames.split_off(keep);
-        line.awaiting_followers
-            .set(line.awaiting_followers.get().min(keep));
+        queue
+            .awaiting_followers
+            .set(queue.awaiting_followers.get().min(keep));
         removed
     }
 

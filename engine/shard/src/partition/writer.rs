@@ -14,7 +14,7 @@ use millrace_storage::ChangeError;
 
 use super::Partition;
 use super::device::Writes;
-use super::journaling::OwnWrite;
+use super::journaling::DirectWriteGuard;
 use crate::clock;
 use crate::metrics::Counter;
 
@@ -55,7 +55,7 @@ impl Partition {
                 self.write_to_log(None, pin!(self.joined())).await;
                 continue;
             }
-            let Some(permit) = self.turn().await else {
+            let Some(permit) = self.write_permit().await else {
                 continue;
             };
             if permit.was_awaited() && self.join_journal() {
@@ -65,18 +65,18 @@ impl Partition {
             if self.awaits_journal() {
                 continue;
             }
-            let own_write = Some(
+            let direct_write = Some(
                 self.directory()
                     .journaling
-                    .own_write(self.log.volatile_bytes()),
+                    .start_direct_write(self.log.volatile_bytes()),
             );
             match permit.is_for_one_write {
                 true => {
-                    self.write_to_log(own_write, pin!(self.log.write_next()))
+                    self.write_to_log(direct_write, pin!(self.log.write_next()))
                         .await
                 }
                 false => {
-                    self.write_to_log(own_write, pin!(self.log.write_pending()))
+                    self.write_to_log(direct_write, pin!(self.log.write_pending()))
                         .await
                 }
             }
@@ -90,7 +90,7 @@ impl Partition {
             .deferred_from()
             .map_or(self.log.accepted_end(), |first| first.plus(1));
         self.linger(end).await;
-        let permit = self.turn().await;
+        let permit = self.write_permit().await;
         let writing = pin!(self.log.write_delayed(end, clock::timestamp()));
         self.write_to_log(None, writing).await;
         drop(permit);
@@ -100,15 +100,15 @@ impl Partition {
     /// `writing` first, because this future holds its argument twice.
     pub(super) async fn write_to_log(
         &self,
-        own_write: Option<OwnWrite>,
+        direct_write: Option<DirectWriteGuard>,
         writing: impl Future<Output = ()>,
     ) {
         let directory = self.directory();
         let writes = directory.device.begin(self.log.written_end());
-        let settling = self.settle_on_change(&writes, own_write.as_ref());
+        let settling = self.settle_on_change(&writes, direct_write.as_ref());
         or(writing, settling).await;
         self.settle();
-        self.record_written(&writes, own_write.as_ref());
+        self.record_written(&writes, direct_write.as_ref());
     }
 
     /// Makes the frames that were accepted before the call durable in the log's own files.
@@ -147,23 +147,23 @@ impl Partition {
         or(maintenance, settling).await
     }
 
-    fn record_written(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
+    fn record_written(&self, writes: &Writes<'_>, direct_write: Option<&DirectWriteGuard>) {
         let is_written = writes.record_written(self.log.written_end());
-        if let Some(own_write) = own_write.filter(|_| is_written) {
+        if let Some(direct_write) = direct_write.filter(|_| is_written) {
             self.stats.count(Counter::LogWrites);
-            own_write.done(self.log.volatile_bytes());
+            direct_write.record_completed(self.log.volatile_bytes());
         }
     }
 
     /// Settles frames whenever data becomes durable. Never returns.
-    async fn settle_on_change(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
+    async fn settle_on_change(&self, writes: &Writes<'_>, direct_write: Option<&DirectWriteGuard>) {
         loop {
             let changed = self.log.changed();
             self.settle();
             self.prepare_space();
-            self.record_written(writes, own_write);
+            self.record_written(writes, direct_write);
             if !self.is_settled() {
-                writes.are_awaited(self.log.pending_bytes());
+                writes.spin_for_write(self.log.pending_bytes());
             }
             changed.await;
         }

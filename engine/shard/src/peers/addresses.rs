@@ -73,7 +73,7 @@ impl Addresses {
 
     /// Updates the registered addresses from an image. Returns the brokers that are no longer in
     /// it.
-    pub(super) fn learn(&mut self, image: &Cluster) -> Vec<BrokerId> {
+    pub(super) fn apply_image(&mut self, image: &Cluster) -> Vec<BrokerId> {
         let addresses = image
             .brokers()
             .filter_map(|broker| Some((broker.id, address_of(broker)?)));
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn a_registered_address_overrides_the_configuration() {
         let mut addresses = Addresses::new(&voters());
-        assert!(addresses.learn(&image("moved", 7)).is_empty());
+        assert!(addresses.apply_image(&image("moved", 7)).is_empty());
         let address = addresses.of(BROKER_1, 0).unwrap();
         assert_eq!((address.host.as_str(), address.port), ("moved", 7));
         assert!(address.cid_generator(ShardId(1)).is_some());
@@ -229,7 +229,7 @@ mod tests {
             address.port, 9001,
             "attempts alternate between the addresses"
         );
-        addresses.learn(&image("voter", 9001));
+        addresses.apply_image(&image("voter", 9001));
         assert_eq!(
             addresses.of(BROKER_1, 0),
             addresses.of(BROKER_1, 1),
@@ -260,16 +260,16 @@ mod tests {
         );
         addresses.add_addresses(&[address(6)]);
         assert_eq!(ports(&addresses), [Some(6), Some(9001), Some(6)]);
-        addresses.learn(&image("moved", 7));
+        addresses.apply_image(&image("moved", 7));
         assert_eq!(ports(&addresses), [Some(7), Some(9001), Some(7)]);
     }
 
     #[test]
     fn a_departed_broker_is_reported_once_and_stays_reachable() {
         let mut addresses = Addresses::new(&[]);
-        addresses.learn(&image("a", 1));
-        assert_eq!(addresses.learn(&Cluster::default()), [BROKER_1]);
-        assert!(addresses.learn(&Cluster::default()).is_empty());
+        addresses.apply_image(&image("a", 1));
+        assert_eq!(addresses.apply_image(&Cluster::default()), [BROKER_1]);
+        assert!(addresses.apply_image(&Cluster::default()).is_empty());
         assert_eq!(addresses.registered(BROKER_1), None);
         assert_eq!(
             addresses.of(BROKER_1, 0).map(|address| address.port),

@@ -59,7 +59,7 @@ impl Peers {
                 .registered(broker)?
                 .cid_generator(shard)
         };
-        let first_id = location.cid_generator(shard).or_else(registered);
+        let generator = location.cid_generator(shard).or_else(registered);
         let target = Target {
             name: PeerName {
                 broker,
@@ -67,7 +67,7 @@ impl Peers {
             },
             #[cfg(feature = "simulated")]
             shard,
-            cid_generator: first_id.ok_or(PeerError::NoSuchShard { broker, shard })?,
+            cid_generator: generator.ok_or(PeerError::NoSuchShard { broker, shard })?,
         };
         let resolved = self.0.resolver.resolve(&location.host, location.port).await;
         let (target, host) = (&target, &location.host);

@@ -30,7 +30,7 @@ const CONTROLLERS_SHARD: ShardId = ShardId(0);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Idle time after which a stream is closed. The next message reopens it.
-const IDLE_STREAM: Duration = Duration::from_secs(60);
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Backoff after a peer rejects the stream.
 const REJECTION_BACKOFF: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ const REJECTION_BACKOFF: Duration = Duration::from_secs(1);
 /// The transport from shard 0 to the controllers of the other brokers.
 pub struct ControllerPeers {
     peers: Peers,
-    outboxes: RefCell<HashMap<BrokerId, Rc<PeerQueue>>>,
+    queues: RefCell<HashMap<BrokerId, Rc<PeerQueue>>>,
     /// The founding claim sent on each stream. A stream that was opened with another claim is
     /// closed.
     claim: Rc<Cell<FoundingClaim>>,
@@ -52,7 +52,7 @@ impl ControllerPeers {
     pub fn new(peers: Peers, set_suspected: impl Fn(BrokerId, bool) + 'static) -> Self {
         Self {
             peers,
-            outboxes: RefCell::default(),
+            queues: RefCell::default(),
             claim: Rc::default(),
             liveness: Liveness::new(set_suspected),
         }
@@ -64,20 +64,20 @@ impl PeerTransport for ControllerPeers {
     /// retransmits.
     fn send(&self, to: BrokerId, message: Bytes) {
         let peer_queue = {
-            let mut outboxes = self.outboxes.borrow_mut();
-            Rc::clone(outboxes.entry(to).or_default())
+            let mut queues = self.queues.borrow_mut();
+            Rc::clone(queues.entry(to).or_default())
         };
         peer_queue.push(message);
         if !peer_queue.is_served.replace(true) {
             let (peers, claim) = (self.peers.clone(), Rc::clone(&self.claim));
             self.peers.spawn(async move {
-                let _served = Served(&peer_queue);
+                let _served = ServeGuard(&peer_queue);
                 serve(&peers, to, &claim, &peer_queue).await;
             });
         }
     }
 
-    fn claim(&self, claim: FoundingClaim) {
+    fn set_founding_claim(&self, claim: FoundingClaim) {
         self.claim.set(claim);
     }
 
@@ -91,7 +91,7 @@ impl PeerTransport for ControllerPeers {
     }
 
     async fn is_gone(&self, broker: BrokerId) -> bool {
-        self.liveness.is_gone(&self.peers, broker).await
+        self.liveness.has_exited(&self.peers, broker).await
     }
 
     fn add_addresses(&self, brokers: &[PeerAddress]) {
@@ -110,9 +110,9 @@ impl ControllerPeers {
 }
 
 /// A guard that marks the queue as unserved when its task ends or is cancelled.
-struct Served<'a>(&'a PeerQueue);
+struct ServeGuard<'a>(&'a PeerQueue);
 
-impl Drop for Served<'_> {
+impl Drop for ServeGuard<'_> {
     fn drop(&mut self) {
         self.0.is_served.set(false);
     }
@@ -128,7 +128,7 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
         let Ok((mut send, _recv)) = connection.open_bi().await else {
             continue;
         };
-        match send_request(peers, &mut send, claim, peer_queue).await {
+        match send_messages(peers, &mut send, claim, peer_queue).await {
             StreamEnd::Idle => {
                 finish(connection, send).await;
                 return;
@@ -166,7 +166,7 @@ enum StreamEnd {
     Rejected(ErrorCode),
 }
 
-async fn send_request(
+async fn send_messages(
     peers: &Peers,
     send: &mut SendStream,
     claim: &Cell<FoundingClaim>,
@@ -180,7 +180,7 @@ async fn send_request(
     };
     let open = encode(StreamKind::Quorum, &open).expect("the message is only a few bytes long");
     if let Err(error) = send.write_chunk(open).await {
-        return ended(error);
+        return stream_end(error);
     }
     loop {
         let pushed = peer_queue.pushed.notified();
@@ -192,7 +192,7 @@ async fn send_request(
                 break;
             };
             if let Err(error) = send.write_chunk(batch).await {
-                return ended(error);
+                return stream_end(error);
             }
         }
         let pushed = async {
@@ -200,7 +200,7 @@ async fn send_request(
             None
         };
         let idle = async {
-            sleep(IDLE_STREAM).await;
+            sleep(STREAM_IDLE_TIMEOUT).await;
             Some(StreamEnd::Idle)
         };
         let stopped = send.stopped();
@@ -216,7 +216,7 @@ async fn send_request(
     }
 }
 
-fn ended(error: quinn::WriteError) -> StreamEnd {
+fn stream_end(error: quinn::WriteError) -> StreamEnd {
     match error {
         quinn::WriteError::Stopped(code) => StreamEnd::Rejected(reset_error(code.into_inner())),
         _ => StreamEnd::Lost,

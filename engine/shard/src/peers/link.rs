@@ -31,7 +31,7 @@ const MAX_OPERATOR_BACKOFF: Duration = Duration::from_secs(5);
 const MIN_CONNECTION_AGE: Duration = Duration::from_secs(1);
 
 /// Interval between idle checks. A connection is closed if it was unused between two checks.
-const IDLE_CHECK: Duration = Duration::from_secs(30);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A connection to a peer. It is not closed as idle while a handle exists.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ pub(super) struct Link {
 
 #[derive(Default)]
 struct State {
-    live: Option<Live>,
+    live: Option<LiveConnection>,
     /// Number of consecutive failed attempts.
     failures: u32,
     not_before: Option<Instant>,
@@ -72,7 +72,7 @@ struct State {
     error: Option<PeerError>,
 }
 
-struct Live {
+struct LiveConnection {
     connection: Connection,
     since: Instant,
     /// Cloned into each handle to count the connection's users.
@@ -170,7 +170,7 @@ impl Link {
     #[boxed]
     async fn establish(self: &Rc<Self>, peers: &Peers) -> Result<PeerConnection, PeerError> {
         self.is_connecting.set(true);
-        let _making = ConnectGuard(self);
+        let _guard = ConnectGuard(self);
         self.wait_for_backoff().await;
         let nth = self.state.borrow().failures;
         let outcome = peers.attempt(self.broker, self.shard, nth).await;
@@ -179,7 +179,7 @@ impl Link {
         match outcome {
             Ok((connection, address)) => {
                 millrace_log::debug!(broker = %self.broker, shard = %self.shard, %address, "connected to a peer");
-                let live = Live {
+                let live = LiveConnection {
                     connection,
                     since: millrace_runtime::now(),
                     users: Rc::new(()),
@@ -209,7 +209,12 @@ impl Link {
     }
 
     /// Records the end of a connection.
-    fn record_disconnect(&self, state: &mut State, live: &Live, reason: &ConnectionError) {
+    fn record_disconnect(
+        &self,
+        state: &mut State,
+        live: &LiveConnection,
+        reason: &ConnectionError,
+    ) {
         let address = live.connection.remote_address();
         millrace_log::debug!(broker = %self.broker, shard = %self.shard, %address, %reason, "lost the connection to a peer");
         let fault = PeerFault::from_error(reason);
@@ -254,7 +259,7 @@ impl Link {
     }
 }
 
-impl Live {
+impl LiveConnection {
     fn handle(&self) -> PeerConnection {
         PeerConnection {
             connection: self.connection.clone(),
@@ -287,7 +292,7 @@ async fn close_when_idle(connection: Connection, users: Weak<()>) {
             true
         };
         let waited = async {
-            sleep(IDLE_CHECK).await;
+            sleep(IDLE_CHECK_INTERVAL).await;
             false
         };
         if or(ended, waited).await {

@@ -20,7 +20,7 @@ use millrace_runtime::sleep;
 use super::Peers;
 
 /// Duration of one watch if nothing happens.
-const WATCH: Duration = Duration::from_secs(1);
+const WATCH_DURATION: Duration = Duration::from_secs(1);
 
 /// Connect timeout. After it, this watch proceeds without the listener.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -51,7 +51,7 @@ impl Liveness {
 
     /// Watches a broker briefly and returns whether its process has exited. At most one call per
     /// broker may be in progress.
-    pub(super) async fn is_gone(&self, peers: &Peers, broker: BrokerId) -> bool {
+    pub(super) async fn has_exited(&self, peers: &Peers, broker: BrokerId) -> bool {
         let before = self.watches.borrow_mut().remove(&broker);
         let mut watch = match before {
             Some(Watch::Paused(until)) if millrace_runtime::now() >= until => None,
@@ -67,7 +67,7 @@ impl Liveness {
             watch = Some(Watch::paused());
         }
         // An exited broker remains suspected until the metadata reflects it.
-        if peers.is_gone(broker).await {
+        if peers.is_port_closed(broker).await {
             return true;
         }
         if !matches!(watch, Some(Watch::Connected(_))) {
@@ -115,7 +115,7 @@ async fn closes_during_watch(stream: &TcpSocket) -> bool {
         true
     };
     let timeout = async {
-        sleep(WATCH).await;
+        sleep(WATCH_DURATION).await;
         false
     };
     or(ended, timeout).await

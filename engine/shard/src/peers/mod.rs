@@ -80,7 +80,7 @@ pub fn identity(config: &Config) -> Result<Option<PeerIdentity>, TlsError> {
         broker: cluster.broker,
         cluster: cluster.id,
     };
-    PeerIdentity::from_source(&key, files.authority, name).map(Some)
+    PeerIdentity::from_source(&key, files.ca, name).map(Some)
 }
 
 /// One shard's connections to the other brokers. Cheap to clone.
@@ -213,8 +213,8 @@ impl Peers {
 
     /// Updates broker addresses from a cluster image, and closes the connections to brokers that
     /// have left.
-    pub fn learn(&self, image: &Cluster) {
-        let removed = self.0.addresses.borrow_mut().learn(image);
+    pub fn apply_image(&self, image: &Cluster) {
+        let removed = self.0.addresses.borrow_mut().apply_image(image);
         self.0.resolver.forget_unused();
         self.0.links.borrow_mut().retain(|(broker, _), link| {
             let is_member = !removed.contains(broker);
@@ -258,7 +258,7 @@ impl Peers {
 
     /// Returns whether the broker's host reports its port as closed. Returns `false` if that is
     /// unknown.
-    async fn is_gone(&self, broker: BrokerId) -> bool {
+    async fn is_port_closed(&self, broker: BrokerId) -> bool {
         port_probe::are_refused(&self.registered_addresses(broker)).await
     }
 

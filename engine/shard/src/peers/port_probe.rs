@@ -36,7 +36,7 @@ async fn is_refused(address: SocketAddr) -> bool {
             network::is_refused(address, Transport::Quic, CHECK_DELAYS.into_iter().sum());
         return is_refused.await.unwrap_or(false);
     }
-    let Ok(socket) = port_probe(address) else {
+    let Ok(socket) = send_probe(address) else {
         return false;
     };
     for pause in CHECK_DELAYS {
@@ -49,7 +49,7 @@ async fn is_refused(address: SocketAddr) -> bool {
 }
 
 /// Sends a probe from a new socket, which cannot hold an error from an earlier probe.
-fn port_probe(address: SocketAddr) -> io::Result<UdpSocket> {
+fn send_probe(address: SocketAddr) -> io::Result<UdpSocket> {
     let wildcard: SocketAddr = match address {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),

@@ -49,7 +49,7 @@ pub(super) struct Resolver {
 
 /// The addresses of a host.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Resolved {
+pub(super) struct Resolution {
     /// The last known addresses, with IPv4 first. Empty only if there is a failure.
     pub(super) addresses: Vec<SocketAddr>,
     /// The reason why the addresses are missing or may be outdated.
@@ -69,7 +69,7 @@ struct State {
     /// The error of the last completed lookup.
     error: Option<String>,
     /// The start of the latest lookup.
-    started: Option<Instant>,
+    started_at: Option<Instant>,
     is_running: bool,
     /// Whether a slow lookup has been logged since the last fast one.
     is_slow: bool,
@@ -86,9 +86,9 @@ impl Default for Resolver {
 
 impl Resolver {
     /// Resolves `host`, which may be a name or an IP address. Waits at most [`FIRST_WAIT`].
-    pub(super) async fn resolve(&self, host: &str, port: u16) -> Resolved {
+    pub(super) async fn resolve(&self, host: &str, port: u16) -> Resolution {
         if let Ok(ip) = host.parse::<IpAddr>() {
-            return Resolved {
+            return Resolution {
                 addresses: vec![SocketAddr::new(ip, port)],
                 failure: None,
             };
@@ -105,7 +105,7 @@ impl Resolver {
             let waited = state.running_for();
             format!("no response from the name server after {waited:.1?}")
         });
-        Resolved {
+        Resolution {
             addresses: state.with_port(port),
             failure: state.error.clone().or(unanswered),
         }
@@ -133,7 +133,7 @@ impl Resolver {
         let name = Rc::clone(self.names.borrow_mut().entry(host.to_owned()).or_default());
         let mut state = name.state.borrow_mut();
         if state.is_due(interval) {
-            (state.started, state.is_running) = (Some(now()), true);
+            (state.started_at, state.is_running) = (Some(now()), true);
             let task = look_up(Rc::clone(&name), host.to_owned(), self.lookup);
             spawn(Class::Foreground, named(Work::Peers, task)).detach();
         }
@@ -144,11 +144,11 @@ impl Resolver {
 
 impl State {
     fn is_due(&self, interval: Duration) -> bool {
-        !self.is_running && self.started.is_none_or(|at| elapsed(at) >= interval)
+        !self.is_running && self.started_at.is_none_or(|at| elapsed(at) >= interval)
     }
 
     fn running_for(&self) -> Duration {
-        self.started.map_or(Duration::ZERO, elapsed)
+        self.started_at.map_or(Duration::ZERO, elapsed)
     }
 
     /// Returns how long a caller waits for the running lookup.
@@ -202,13 +202,13 @@ mod tests {
     use millrace_runtime::Kind;
     use std::sync::LazyLock;
 
-    type CommandResult = io::Result<Vec<SocketAddr>>;
+    type LookupResult = io::Result<Vec<SocketAddr>>;
 
     /// A name server that answers each lookup of `slow` only when the test sends the answer.
-    static RESPONSES: LazyLock<(flume::Sender<CommandResult>, flume::Receiver<CommandResult>)> =
+    static RESPONSES: LazyLock<(flume::Sender<LookupResult>, flume::Receiver<LookupResult>)> =
         LazyLock::new(flume::unbounded);
 
-    fn scripted(host: &str) -> CommandResult {
+    fn scripted(host: &str) -> LookupResult {
         match host {
             "slow" => RESPONSES.1.recv().unwrap(),
             _ => Ok(addresses(&["[fd00::1]:0", "10.0.0.1:0", "10.0.0.1:0"])),
@@ -220,7 +220,7 @@ mod tests {
     }
 
     /// Completes the running lookup of `slow`.
-    async fn complete_lookup(resolver: &Resolver, response: CommandResult) {
+    async fn complete_lookup(resolver: &Resolver, response: LookupResult) {
         let name = Rc::clone(&resolver.names.borrow()["slow"]);
         let ended = name.ended.notified();
         RESPONSES.0.send(response).unwrap();

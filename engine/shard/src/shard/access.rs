@@ -37,10 +37,10 @@ pub struct Access {
 /// The ACL index, which all shards of a broker share.
 #[derive(Default)]
 pub struct SharedRules {
-    indexed: Mutex<Option<Indexed>>,
+    indexed: Mutex<Option<IndexedRules>>,
 }
 
-struct Indexed {
+struct IndexedRules {
     acls_version: u64,
     policy: Policy,
     rules: Arc<Rules>,
@@ -122,7 +122,7 @@ impl Access {
     }
 
     /// Recomputes the state from the current metadata and configuration.
-    pub(super) fn learn(&self, cluster: &Cluster, config: &Config) {
+    pub(super) fn recompute(&self, cluster: &Cluster, config: &Config) {
         let listeners = config.kafka_listeners();
         let setup = setup(cluster, config, &listeners);
         let enforcement = setup.enforcement();
@@ -209,12 +209,12 @@ impl SharedRules {
         let lock = || self.indexed.lock().unwrap_or_else(PoisonError::into_inner);
         let acls_version = cluster.acls_version();
         let is_same =
-            |cached: &&Indexed| cached.acls_version == acls_version && cached.policy == policy;
+            |cached: &&IndexedRules| cached.acls_version == acls_version && cached.policy == policy;
         if let Some(cached) = lock().as_ref().filter(is_same) {
             return Arc::clone(&cached.rules);
         }
         let rules = Arc::new(Rules::new(cluster, policy.clone()));
-        *lock() = Some(Indexed {
+        *lock() = Some(IndexedRules {
             acls_version,
             policy,
             rules: Arc::clone(&rules),
@@ -231,7 +231,8 @@ impl Shard {
 
     /// Applies changes of users, ACLs and the configuration.
     pub(super) fn apply_access_changes(&self) {
-        self.access.learn(&self.metadata.cluster(), &self.config());
+        self.access
+            .recompute(&self.metadata.cluster(), &self.config());
     }
 }
 

@@ -16,10 +16,10 @@ pub struct LoadedCertificates {
     pub http: Option<TcpIdentity>,
     /// The metric label and expiry, in seconds since the Unix epoch, of each certificate and CA in
     /// use. A certificate that was renewed on disk but failed to load still expires.
-    pub ends: Vec<(String, i64)>,
+    pub expiries: Vec<(String, i64)>,
     /// The errors of files that failed to load. The previous certificates stay in use until the
     /// files are fixed.
-    pub rejected: Vec<String>,
+    pub load_errors: Vec<String>,
 }
 
 /// The certificates that a shard uses for new connections.
@@ -46,12 +46,12 @@ impl Certificates {
     }
 
     /// Returns the errors of files that failed to load.
-    pub fn rejected(&self) -> Vec<String> {
-        self.0.borrow().rejected.clone()
+    pub fn load_errors(&self) -> Vec<String> {
+        self.0.borrow().load_errors.clone()
     }
 
     /// Returns the metric label and expiry of each certificate and CA in use.
-    pub fn ends(&self) -> Vec<(String, i64)> {
-        self.0.borrow().ends.clone()
+    pub fn expiries(&self) -> Vec<(String, i64)> {
+        self.0.borrow().expiries.clone()
     }
 }

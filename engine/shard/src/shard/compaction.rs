@@ -39,12 +39,12 @@ const MIN_MEMORY: usize = 1 << 20;
 
 /// The open logs that are due for compaction.
 #[derive(Default)]
-pub(super) struct ToCompact {
+pub(super) struct CompactionSchedule {
     logs: RefCell<BTreeSet<LogId>>,
     scheduled: Notify,
 }
 
-impl ToCompact {
+impl CompactionSchedule {
     /// Schedules the log for compaction if it is due, and returns whether it is.
     pub(super) fn schedule_if_due(&self, partition: &Partition) -> bool {
         partition.log().compact_below(partition.high_watermark());
@@ -74,8 +74,8 @@ impl ToCompact {
             }
             partition.log().compact_below(partition.high_watermark());
             let due = partition.log().compaction_due(now);
-            let is_more = most_urgent.as_ref().is_none_or(|(max, _)| due > *max);
-            if due.is_some() && is_more && !backoffs.contains_key(id) {
+            let is_more_urgent = most_urgent.as_ref().is_none_or(|(max, _)| due > *max);
+            if due.is_some() && is_more_urgent && !backoffs.contains_key(id) {
                 most_urgent = Some((due, partition));
             }
             due.is_some()
@@ -86,23 +86,22 @@ impl ToCompact {
 
 /// Starts the compaction task of each directory.
 pub(super) fn start(shard: &Rc<Shard>) {
-    let turns = MemoryBudget::new(1, usize::MAX);
+    let permits = MemoryBudget::new(1, usize::MAX);
     for directory in shard.directories().online() {
-        let compacting = compact_logs(Rc::clone(shard), Rc::clone(directory), turns.clone());
+        let compacting = compact_logs(Rc::clone(shard), Rc::clone(directory), permits.clone());
         tasks::background(named(Work::Compaction, compacting));
     }
 }
 
 /// Compacts a directory's logs as they become due. Never returns.
-async fn compact_logs(shard: Rc<Shard>, directory: Rc<Directory>, turns: MemoryBudget) {
-    let to_compact = shard.maintenance.due_for_compaction();
+async fn compact_logs(shard: Rc<Shard>, directory: Rc<Directory>, permits: MemoryBudget) {
+    let schedule = shard.maintenance.due_for_compaction();
     let mut backoffs = HashMap::default();
     loop {
-        let scheduled = to_compact.scheduled.notified();
+        let scheduled = schedule.scheduled.notified();
         backoffs.retain(|_, until| *until > millrace_runtime::now());
-        while let Ok(permit) = turns.acquire(1).await
-            && let Some(partition) =
-                to_compact.most_urgent(&shard.partitions, &directory, &backoffs)
+        while let Ok(permit) = permits.acquire(1).await
+            && let Some(partition) = schedule.most_urgent(&shard.partitions, &directory, &backoffs)
         {
             let memory = key_memory(&shard);
             let activity = Work::Compaction.on(partition.id());
@@ -117,9 +116,9 @@ async fn compact_logs(shard: Rc<Shard>, directory: Rc<Directory>, turns: MemoryB
             )
             .await
             {
-                Pass::Done => {}
-                Pass::Interrupted => break,
-                Pass::Failed => {
+                PassOutcome::Done => {}
+                PassOutcome::Interrupted => break,
+                PassOutcome::Failed => {
                     backoffs.insert(partition.id(), millrace_runtime::now() + FAILURE_BACKOFF);
                 }
             }
@@ -139,7 +138,7 @@ pub(super) fn key_memory(shard: &Shard) -> usize {
 
 /// The outcome of a compaction pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pass {
+enum PassOutcome {
     Done,
     /// The log changed concurrently. It can be retried after the next maintenance round.
     Interrupted,
@@ -148,44 +147,44 @@ enum Pass {
 }
 
 /// Runs one compaction pass over a log.
-async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
+async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> PassOutcome {
     let (metrics, started_at) = (&shard.metrics, millrace_runtime::now());
     let compacting = partition.log().compact(clock::timestamp(), memory);
     let result = with_yields(compacting).await;
     for service in shard.services.iter() {
         service.compacted(partition.id());
     }
-    let done = match result {
-        Ok(done) => done,
+    let summary = match result {
+        Ok(summary) => summary,
         Err(error) => {
             metrics.count(Counter::CompactionFailures);
             millrace_log::warn!(partition = partition.name(), %error, "a log could not be compacted");
-            return Pass::Failed;
+            return PassOutcome::Failed;
         }
     };
-    if done.found_corruption {
+    if summary.found_corruption {
         // The log has already reported the location.
         partition.repair_if_damaged();
         metrics.count(Counter::CompactionFailures);
-        return Pass::Failed;
+        return PassOutcome::Failed;
     }
-    if done.segments_before == 0 {
-        return Pass::Interrupted;
+    if summary.segments_before == 0 {
+        return PassOutcome::Interrupted;
     }
     metrics.count(Counter::Compactions);
-    metrics.add(Counter::CompactedBytes, done.bytes_before);
-    metrics.add(Counter::RecordsCompactedAway, done.records_removed);
-    let freed = done.bytes_before.saturating_sub(done.bytes_after);
+    metrics.add(Counter::CompactedBytes, summary.bytes_before);
+    metrics.add(Counter::RecordsCompactedAway, summary.records_removed);
+    let freed = summary.bytes_before.saturating_sub(summary.bytes_after);
     metrics.add(Counter::CompactionFreedBytes, freed);
     millrace_log::info!(
         partition = partition.name(),
-        segments = %format_args!("{} to {}", done.segments_before, done.segments_after),
-        bytes = %format_args!("{} to {}", done.bytes_before, done.bytes_after),
-        records_removed = done.records_removed,
+        segments = %format_args!("{} to {}", summary.segments_before, summary.segments_after),
+        bytes = %format_args!("{} to {}", summary.bytes_before, summary.bytes_after),
+        records_removed = summary.records_removed,
         took_ms = millrace_runtime::elapsed(started_at).as_millis(),
         "compacted a log"
     );
-    Pass::Done
+    PassOutcome::Done
 }
 
 /// Drives a future that yields often but is always ready again, and yields to the executor after

@@ -43,7 +43,7 @@ async fn probe(shard: &Shard, disk: &ShardDisk) {
             _ => 1,
         };
         let (mut max_latency, mut error) = (Duration::ZERO, None);
-        shard.controller.probed(DiskProbe::Started).await;
+        shard.controller.report_disk_probe(DiskProbe::Started).await;
         for _ in 0..writes {
             let started_at = millrace_runtime::now();
             error = write(disk, &path, &mut file).await.err();
@@ -51,7 +51,7 @@ async fn probe(shard: &Shard, disk: &ShardDisk) {
         }
         shard
             .controller
-            .probed(DiskProbe::Finished(max_latency))
+            .report_disk_probe(DiskProbe::Finished(max_latency))
             .await;
         let is_full = error.as_ref().is_some_and(DiskError::is_full);
         _full = is_full.then(|| shard.controller.full_files().add());

@@ -57,12 +57,12 @@ impl Shard {
 
     fn cordon_report(&self) -> Option<Command> {
         let mut states = self.directories().iter().map(|it| it.state());
-        let are_all = states.all(|it| it.is_cordoned() || !it.holds_logs());
+        let are_all_cordoned = states.all(|it| it.is_cordoned() || !it.holds_logs());
         let reported = self
             .metadata
             .cluster()
             .has_only_cordoned_directories(self.broker());
-        (are_all != reported && self.membership.is_registered())
-            .then(|| Command::report_cordoned_directories(self.broker(), are_all))
+        (are_all_cordoned != reported && self.membership.is_registered())
+            .then(|| Command::report_cordoned_directories(self.broker(), are_all_cordoned))
     }
 }

@@ -46,7 +46,7 @@ impl Checks {
 impl Deadlines {
     /// Records a log's deadline. It is ignored if the log has an earlier one; the log reports its
     /// next deadline when that is handled.
-    pub(super) fn note(&self, log: LogId, deadline: Timestamp) {
+    pub(super) fn record(&self, log: LogId, deadline: Timestamp) {
         let mut checks = self.checks.borrow_mut();
         let existing = checks.by_log.get(&log);
         if existing.is_some_and(|existing| existing.deadline <= deadline) {
@@ -133,29 +133,29 @@ mod tests {
             action();
             block_on(poll_once(earlier_deadline)).is_some()
         };
-        assert!(is_woken(&|| deadlines.note(log(1), Timestamp(50))));
-        assert!(!is_woken(&|| deadlines.note(log(1), Timestamp(70))));
-        assert!(!is_woken(&|| deadlines.note(log(2), Timestamp(60))));
-        assert!(is_woken(&|| deadlines.note(log(2), Timestamp(40))));
+        assert!(is_woken(&|| deadlines.record(log(1), Timestamp(50))));
+        assert!(!is_woken(&|| deadlines.record(log(1), Timestamp(70))));
+        assert!(!is_woken(&|| deadlines.record(log(2), Timestamp(60))));
+        assert!(is_woken(&|| deadlines.record(log(2), Timestamp(40))));
         assert_eq!(deadlines.earliest(), Some(Timestamp(40)));
         assert_eq!(deadlines.take_due(Timestamp(39)), []);
         assert_eq!(deadlines.take_due(Timestamp(60)), [log(2), log(1)]);
         assert_eq!(deadlines.earliest(), None);
         deadlines.record_next_deadline(log(1), None, Timestamp(0));
-        assert!(is_woken(&|| deadlines.note(log(1), Timestamp(70))));
+        assert!(is_woken(&|| deadlines.record(log(1), Timestamp(70))));
     }
 
     #[test]
     fn a_log_backs_off_after_a_failed_attempt_even_if_it_is_due_again() {
         let deadlines = Deadlines::default();
-        deadlines.note(log(1), Timestamp(50));
+        deadlines.record(log(1), Timestamp(50));
         assert_eq!(deadlines.take_due(Timestamp(50)), [log(1)]);
-        deadlines.note(log(1), Timestamp(50));
+        deadlines.record(log(1), Timestamp(50));
         assert_eq!(deadlines.earliest(), None, "the log is being processed");
         deadlines.record_next_deadline(log(1), Some(Timestamp(50)), Timestamp(200));
-        deadlines.note(log(1), Timestamp(50));
+        deadlines.record(log(1), Timestamp(50));
         assert_eq!(deadlines.earliest(), Some(Timestamp(200)));
-        deadlines.note(log(1), Timestamp(49));
+        deadlines.record(log(1), Timestamp(49));
         assert_eq!(deadlines.take_due(Timestamp(199)), [log(1)]);
     }
 }

@@ -71,7 +71,7 @@ impl Shard {
         }
         let (restored, obsolete): (Vec<_>, _) = logs
             .into_iter()
-            .partition(|log| self.metadata.is_held(*log));
+            .partition(|log| self.metadata.has_replica(*log));
         for log in restored {
             self.partition_changed(log.parent());
         }
@@ -97,11 +97,11 @@ impl Shard {
     /// Returns whether the metadata assigns a log to this broker, or records a deletion or
     /// reassignment that is newer than the log.
     pub(super) async fn is_explained(&self, directory: &Directory, log: LogId) -> bool {
-        if self.metadata.is_held(log) || is_planted(Planted::UnknownLogsRemoved) {
+        if self.metadata.has_replica(log) || is_planted(Planted::UnknownLogsRemoved) {
             return true;
         }
         match self.removed_at(log) {
-            Some(_) if self.metadata.is_held(log.parent()) => false,
+            Some(_) if self.metadata.has_replica(log.parent()) => false,
             Some(at) => !directory.storage().is_kept_after(log, at.0).await,
             None => false,
         }
@@ -114,7 +114,10 @@ impl Shard {
         directory: &Directory,
         log: LogId,
     ) -> Result<(), Rejection> {
-        let Some(at) = self.removed_at(log).filter(|_| self.metadata.is_held(log)) else {
+        let Some(at) = self
+            .removed_at(log)
+            .filter(|_| self.metadata.has_replica(log))
+        else {
             return Ok(());
         };
         let result = directory.storage().keep_after(log, at.0).await;
@@ -127,7 +130,10 @@ impl Shard {
     /// Protects a log that has stayed open, because one update has both removed and assigned it.
     pub(super) fn keep_open_log(self: &Rc<Self>, partition: Rc<Partition>) {
         let log = partition.id();
-        let Some(at) = self.removed_at(log).filter(|_| self.metadata.is_held(log)) else {
+        let Some(at) = self
+            .removed_at(log)
+            .filter(|_| self.metadata.has_replica(log))
+        else {
             return;
         };
         let shard = Rc::clone(self);
@@ -181,7 +187,7 @@ async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<Re
                 .collect();
         }
         for log in logs {
-            if time_slice.awaiting(storage.may_have_log(log)).await {
+            if time_slice.wait_for(storage.may_have_log(log)).await {
                 remove_if_obsolete(&shard, &directory, log).await;
             }
             time_slice.proceed().await;
@@ -190,7 +196,8 @@ async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<Re
 }
 
 async fn remove_if_obsolete(shard: &Shard, directory: &Directory, log: LogId) {
-    if !directory.is_online() || shard.metadata.is_held(log) || shard.partitions.is_in_use(log) {
+    if !directory.is_online() || shard.metadata.has_replica(log) || shard.partitions.is_in_use(log)
+    {
         return;
     }
     let unexplained = &shard.deleted_logs.unexplained;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use millrace_config::catalogue;
 use millrace_config::config::{Config, Unlimited, differences};
 use millrace_controller::{ControllerSettings, Rebalance};
-use millrace_groups::OwnSettings;
+use millrace_groups::GroupOverrides;
 use millrace_groups::share::ShareSettings;
 use millrace_groups::streams::StreamsOverrides;
 use millrace_model::{BrokerId, ErrorCode, LogId, TopicSettings};
@@ -31,20 +31,20 @@ const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
 /// A shard's copy of the current configuration.
 pub(super) struct LiveConfig {
-    now: RefCell<Rc<Config>>,
+    current: RefCell<Rc<Config>>,
     changed: Notify,
 }
 
 impl LiveConfig {
     pub(super) fn new(config: Config) -> Self {
         Self {
-            now: RefCell::new(Rc::new(config)),
+            current: RefCell::new(Rc::new(config)),
             changed: Notify::default(),
         }
     }
 
-    pub(super) fn now(&self) -> Rc<Config> {
-        Rc::clone(&self.now.borrow())
+    pub(super) fn current(&self) -> Rc<Config> {
+        Rc::clone(&self.current.borrow())
     }
 
     /// Resolves at the next change.
@@ -60,7 +60,7 @@ impl Shard {
     pub fn reconfigure(self: &Rc<Self>, config: Config) -> Vec<&'static str> {
         let before = self.config();
         self.metadata.configure(configured_defaults(&config));
-        self.config.now.replace(Rc::new(config));
+        self.config.current.replace(Rc::new(config));
         self.config.changed.notify();
         let config = self.config();
         self.apply_access_changes();
@@ -69,7 +69,7 @@ impl Shard {
         self.apply_producer_expiration();
         self.apply_cordons();
         for service in self.services.iter() {
-            service.configured(self);
+            service.config_reloaded(self);
         }
         apply_catch_up_limits(&self.throttle, &config);
         if self.id().0 == 0 {
@@ -78,7 +78,7 @@ impl Shard {
         }
         let cluster = self.metadata.cluster();
         let mut overridden = differences(&before, &config);
-        overridden.retain(|name| of_broker(&cluster, self.broker(), name).is_some());
+        overridden.retain(|name| broker_setting(&cluster, self.broker(), name).is_some());
         overridden
     }
 
@@ -94,7 +94,7 @@ impl Shard {
     /// Applies `producer.id.expiration.ms`, which may also be set for this broker or for all while the cluster runs.
     pub(super) fn apply_producer_expiration(&self) {
         let cluster = self.metadata.cluster();
-        let dynamic = of_broker(&cluster, self.broker(), "producer.id.expiration.ms");
+        let dynamic = broker_setting(&cluster, self.broker(), "producer.id.expiration.ms");
         let configured = self.config().producer_id_expiration.0.as_millis();
         let configured = i64::try_from(configured).unwrap_or(i64::MAX);
         let ms = dynamic.and_then(|ms| ms.parse().ok()).unwrap_or(configured);
@@ -118,7 +118,7 @@ pub fn apply_catch_up_limits(throttle: &Throttle, config: &Config) {
         Unlimited::Unlimited => None,
         Unlimited::Limit(times) => Some(times),
     };
-    throttle.bound(bytes_per_second, slowdown);
+    throttle.set_limits(bytes_per_second, slowdown);
 }
 
 /// Extracts the controller's settings from the configuration.
@@ -129,8 +129,8 @@ pub fn controller_settings(config: &Config) -> ControllerSettings {
             target: usize::from(config.controller_quorum_voter_target.0),
             replace_after_ms: u64::try_from(replace_after.as_millis()).unwrap_or(u64::MAX),
         },
-        topic_defaults: config.defaults_of_the_metadata(),
-        own_replicas: config.offsets_topic_replication_factor.get() as usize,
+        topic_defaults: config.metadata_defaults(),
+        internal_replicas: config.offsets_topic_replication_factor.get() as usize,
         rebalance: Rebalance {
             leaders: config.auto_leader_rebalance,
             replicas: config.auto_replica_rebalance,
@@ -145,7 +145,7 @@ pub fn controller_settings(config: &Config) -> ControllerSettings {
 }
 
 /// Returns a dynamic broker setting: the per-broker value, or else the cluster-wide one.
-pub fn of_broker<'a>(cluster: &'a Cluster, broker: BrokerId, name: &str) -> Option<&'a str> {
+pub fn broker_setting<'a>(cluster: &'a Cluster, broker: BrokerId, name: &str) -> Option<&'a str> {
     let broker_value = find(cluster.named_configs(&NamedOwner::broker(broker)), name);
     broker_value.or_else(|| find(cluster.named_configs(&NamedOwner::all_brokers()), name))
 }
@@ -173,14 +173,14 @@ fn set_default(defaults: &mut TopicSettings, broker_setting: &str, value: &str) 
 }
 
 /// Returns the topic defaults with dynamic broker settings applied.
-pub(super) fn defaults_of_topics(
+pub(super) fn effective_topic_defaults(
     cluster: &Cluster,
     broker: BrokerId,
     mut defaults: TopicSettings,
 ) -> TopicSettings {
-    let of_all = cluster.named_configs(&NamedOwner::all_brokers());
+    let cluster_wide = cluster.named_configs(&NamedOwner::all_brokers());
     let overrides = cluster.named_configs(&NamedOwner::broker(broker));
-    for entry in of_all.iter().chain(overrides) {
+    for entry in cluster_wide.iter().chain(overrides) {
         set_default(&mut defaults, &entry.name, &entry.value);
     }
     defaults
@@ -201,13 +201,13 @@ pub fn check_deletion(config: &Config) -> Result<(), Rejection> {
 }
 
 /// Returns the per-group setting overrides.
-pub fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
+pub fn group_overrides(cluster: &Cluster) -> BTreeMap<String, GroupOverrides> {
     let groups = cluster.named_owners();
     let groups = groups.filter(|owner| owner.kind == NamedKind::Group);
     let settings_of = |owner: &NamedOwner| {
         let settings = cluster.named_configs(owner);
         let number = |name| find(settings, name)?.parse().ok();
-        OwnSettings {
+        GroupOverrides {
             streams: StreamsOverrides::read(number),
             session_timeout_ms: number("consumer.session.timeout.ms"),
             heartbeat_interval_ms: number("consumer.heartbeat.interval.ms"),
@@ -228,13 +228,13 @@ pub fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
 /// equal share.
 pub(super) fn replication_rates(cluster: &Cluster, leader: BrokerId) -> ReplicationRates {
     let rate = |broker, name| -> Option<u64> {
-        let rate = of_broker(cluster, broker, name)?.parse().ok()?;
+        let rate = broker_setting(cluster, broker, name)?.parse().ok()?;
         (rate < i64::MAX as u64).then_some(rate)
     };
     let followers = cluster.brokers().filter(|broker| broker.id != leader);
     let followers = followers.filter_map(|broker| {
         let rate = rate(broker.id, FOLLOWER_RATE)?;
-        let leaders = leaders_of(cluster, broker.id).max(1);
+        let leaders = count_leaders(cluster, broker.id).max(1);
         Some((broker.id, rate / leaders))
     });
     ReplicationRates {
@@ -244,7 +244,7 @@ pub(super) fn replication_rates(cluster: &Cluster, leader: BrokerId) -> Replicat
 }
 
 /// Counts the leaders from which a broker's throttled replicas are catching up.
-fn leaders_of(cluster: &Cluster, follower: BrokerId) -> u64 {
+fn count_leaders(cluster: &Cluster, follower: BrokerId) -> u64 {
     let partitions = cluster.throttled_topics().flat_map(|topic| topic.logs());
     let lagging = partitions.filter(|(_, partition)| {
         partition.replicas.contains(&follower) && !partition.in_sync.contains(&follower)

@@ -12,7 +12,7 @@ pub(super) struct ShardInfo {
     broker: BrokerId,
     cluster_id: Arc<str>,
     epoch: LeaderEpoch,
-    started: Instant,
+    started_at: Instant,
 }
 
 impl ShardInfo {
@@ -30,7 +30,7 @@ impl ShardInfo {
             broker,
             cluster_id,
             epoch,
-            started: millrace_runtime::now(),
+            started_at: millrace_runtime::now(),
         }
     }
 
@@ -55,8 +55,8 @@ impl ShardInfo {
         self.epoch
     }
 
-    pub(super) fn started(&self) -> Instant {
-        self.started
+    pub(super) fn started_at(&self) -> Instant {
+        self.started_at
     }
 
     /// Returns the shard that owns a partition.

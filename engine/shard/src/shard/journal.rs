@@ -3,7 +3,7 @@
 //! The file is created when it is first needed. From then on it is read at every start, before any
 //! log is opened. `partition/journaling` decides which batches go to the journal.
 //!
-//! **Invariant:** a journal's contents belong to the shards that own the logs. The journal's name
+//! **Invariant:** a journal's contents belong to the shards that own the logs. The journal's number
 //! therefore includes the shard count, and journals for another count are drained and removed
 //! before any log is opened.
 
@@ -29,7 +29,7 @@ use crate::partition::{Directory, DirectoryParts, JournalGroup, Journaling};
 const MAX_PENDING_BYTES: usize = 24 << 20;
 const MEMORY_DIVISOR: usize = 4;
 
-/// Chunks per shard. Three of them fit all held data, which leaves room for headers and padding and
+/// Chunks per shard. Three of them fit all pending data, which leaves room for headers and padding and
 /// keeps more than half free. They have 64 MiB, or less with less memory.
 const CHUNKS: u32 = 8;
 const PENDING_CHUNKS: usize = 3;
@@ -39,7 +39,7 @@ const BLOCK_LEN: usize = 4096;
 const MIN_CHUNK_BLOCKS: usize = 128;
 
 /// A journal counts as full when less than this fraction of its file is free.
-const FREE_PART: f64 = 0.25;
+const MIN_FREE_FRACTION: f64 = 0.25;
 
 /// Maximum logs destaged concurrently, so that one device flush can cover all of them.
 const MAX_CONCURRENT_DESTAGES: usize = 16;
@@ -73,7 +73,7 @@ impl JournalError {
     }
 }
 
-/// Returns the maximum held bytes for a shard with this much producer memory.
+/// Returns the maximum pending bytes for a shard with this much producer memory.
 fn max_pending_bytes(memory: usize) -> usize {
     MAX_PENDING_BYTES.min(memory / MEMORY_DIVISOR)
 }
@@ -137,13 +137,15 @@ pub async fn open(
 ) -> Result<(), JournalError> {
     let (storage, group) = (&directory.storage, &directory.journal);
     let plan = plan(group, epoch, 0);
-    let name = group.name();
+    let number = group.number();
     let journals = storage.journals().await.map_err(JournalError::from_error)?;
-    if !journals.contains(&name) {
+    if !journals.contains(&number) {
         return Ok(());
     }
     let owns = |log: LogId| log.shard(group.shards()) == shard;
-    let existing = storage.share_journal(name, &plan, &group.file, owns).await;
+    let existing = storage
+        .share_journal(number, &plan, &group.file, owns)
+        .await;
     let existing = existing.map_err(JournalError::from_error)?;
     for log in storage.journal_logs() {
         // A log that has moved took its entries with it.
@@ -156,12 +158,12 @@ pub async fn open(
     }
     if existing.is_damaged {
         millrace_log::error!(
-            journal = name,
+            journal = number,
             "the journal is damaged: acknowledged records may be missing, and logs with a gap are read-only from the gap on"
         );
     } else if existing.runs > 0 {
         millrace_log::info!(
-            journal = name,
+            journal = number,
             batches = existing.runs,
             "the journal holds records that may not be in their logs yet"
         );
@@ -183,7 +185,7 @@ pub(super) async fn create(shard: Rc<Shard>, directory: Rc<Directory>) {
                 millrace_log::info!(
                     "small batches of many partitions go through a journal from now on"
                 );
-                return journaling.opened();
+                return journaling.record_opened();
             }
             Err(error) => {
                 millrace_log::warn!(
@@ -213,7 +215,7 @@ async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> 
         now: millrace_runtime::wall,
     });
     let created = storage
-        .share_journal(group.name(), &plan, &group.file, owns)
+        .share_journal(group.number(), &plan, &group.file, owns)
         .await;
     created.map_err(|error| error.to_string())?;
     // A journal below the mount point of a missing disk would never be read.
@@ -227,17 +229,18 @@ pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
     let journaling = shard.journaling(&directory);
     let mut last_count = None;
     loop {
-        let queued = journaling.holds();
+        let queued = journaling.destage_queued();
         if journaling.journaled_logs() == 0 {
-            journaling.fill(false);
+            journaling.set_full(false);
             last_count = None;
             queued.await;
             continue;
         }
         let started_at = millrace_runtime::now();
         last_count.take_if(|(at, _): &mut (Instant, f64)| started_at - *at >= RECOUNT_INTERVAL);
-        let (_, filled) = *last_count.get_or_insert_with(|| (started_at, shard.filled(&directory)));
-        journaling.fill(filled >= 1.0);
+        let (_, filled) =
+            *last_count.get_or_insert_with(|| (started_at, shard.fill_level(&directory)));
+        journaling.set_full(filled >= 1.0);
         if journaling.has_queued_joins() && journaling.can_postpone_destaging(filled) {
             // Producers wait for the joins, so they get the device first.
             sleep(RECOUNT_INTERVAL).await;
@@ -292,13 +295,13 @@ impl Shard {
 
     /// Destages a log's journal entries. Returns `false` if this should be retried.
     async fn destage_log(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
-        if !self.metadata.is_held(log) {
+        if !self.metadata.has_replica(log) {
             if !self.is_explained(directory, log).await
                 && directory.storage().may_have_log(log).await
             {
                 return self.destage_unexplained(directory, log).await;
             }
-            if !self.partitions.is_in_use(log) && !self.metadata.is_held(log) {
+            if !self.partitions.is_in_use(log) && !self.metadata.has_replica(log) {
                 // Remove any remaining files. This also drops the log's journal entries.
                 remove_files_in(self, directory, log).await;
             }
@@ -344,7 +347,7 @@ impl Shard {
         is_done
     }
 
-    /// Returns the number of equal shares into which the memory for held batches is divided.
+    /// Returns the number of equal shares into which the memory for pending batches is divided.
     fn journal_shares(&self) -> usize {
         let in_use = self
             .directories()
@@ -354,14 +357,14 @@ impl Shard {
     }
 
     /// Returns the journal's fill level as a fraction of its limit.
-    fn filled(&self, directory: &Directory) -> f64 {
+    fn fill_level(&self, directory: &Directory) -> f64 {
         let Some(stats) = directory.storage().journal_stats() else {
             return 0.0;
         };
         let max = (max_pending_bytes(self.budget().limit()) / self.journal_shares()).max(1);
         let memory_fill = stats.held_bytes as f64 / max as f64;
         let file_fill = 1.0 - f64::from(stats.free_blocks) / f64::from(stats.blocks.max(1));
-        memory_fill.max(file_fill / (1.0 - FREE_PART))
+        memory_fill.max(file_fill / (1.0 - MIN_FREE_FRACTION))
     }
 
     /// Destages the whole journal during an orderly shutdown, so that the next start finds it

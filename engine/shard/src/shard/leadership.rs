@@ -71,16 +71,16 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
         let (Some(shard), Some(partition)) = (shard.upgrade(), partition.upgrade()) else {
             return false;
         };
-        let (Some(epoch), Some(peer_candidates)) =
+        let (Some(epoch), Some(successors)) =
             (partition.leading_epoch(), partition.possible_successors())
         else {
             return false;
         };
-        let peer_candidates = replicas_to_query(&shard.metadata.cluster(), peer_candidates);
-        if peer_candidates.is_empty() {
+        let successors = replicas_to_query(&shard.metadata.cluster(), successors);
+        if successors.is_empty() {
             return true;
         }
-        match query_replicas(&shard, partition.id(), epoch, peer_candidates).await {
+        match query_replicas(&shard, partition.id(), epoch, successors).await {
             LeadershipCheck::Confirmed => return partition.leading_epoch() == Some(epoch),
             LeadershipCheck::Replaced => return false,
             LeadershipCheck::Unknown => sleep(RETRY_DELAY).await,
@@ -91,32 +91,28 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
 
 /// Returns the replicas that must confirm. They are asked even before transactions are enabled,
 /// because a replaced leader may have missed that change too.
-fn replicas_to_query(
-    cluster: &Cluster,
-    mut peer_candidates: BTreeSet<BrokerId>,
-) -> BTreeSet<BrokerId> {
+fn replicas_to_query(cluster: &Cluster, mut successors: BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
     if cluster.feature_level() < TRANSACTIONS {
         // Earlier releases do not support the request. Without transactions, a stale response is
         // also better than none while a replica is down.
-        let can_response =
+        let can_respond =
             |it: &Broker| it.features.contains(TRANSACTIONS) && it.state != BrokerState::Fenced;
-        peer_candidates
-            .retain(|peer_candidate| cluster.broker(*peer_candidate).is_some_and(can_response));
+        successors.retain(|successor| cluster.broker(*successor).is_some_and(can_respond));
     }
-    peer_candidates
+    successors
 }
 
 async fn query_replicas(
     shard: &Rc<Shard>,
     log: LogId,
     epoch: LeaderEpoch,
-    peer_candidates: BTreeSet<BrokerId>,
+    successors: BTreeSet<BrokerId>,
 ) -> LeadershipCheck {
     let (is_replaced, is_unknown) = (Cell::new(false), Cell::new(false));
-    let calls = peer_candidates.into_iter().map(|peer_candidate| {
+    let calls = successors.into_iter().map(|successor| {
         let (is_replaced, is_unknown) = (&is_replaced, &is_unknown);
         async move {
-            match query_leader_epoch(shard, log, peer_candidate).await {
+            match query_leader_epoch(shard, log, successor).await {
                 Some(latest) if latest > epoch => is_replaced.set(true),
                 Some(_) => {}
                 None => is_unknown.set(true),

@@ -142,7 +142,7 @@ impl Shard {
         let peers = parts.peer.map(|identity| {
             let voters = &config.controller_quorum_voters.0;
             let peers = Peers::new(identity, voters, config.shard_spin.0);
-            peers.learn(&cluster);
+            peers.apply_image(&cluster);
             peers
         });
         let shard = Rc::new_cyclic(|weak_self| Self {
@@ -157,7 +157,7 @@ impl Shard {
             directories,
             partitions: Partitions::default(),
             companions: CompanionLogs::default(),
-            openings: recovery_limiter,
+            recovery_limiter,
             replicas: OnceCell::new(),
             throttle: parts.throttle,
             membership: Membership::new(parts.published.broker_epoch),
@@ -210,12 +210,12 @@ impl Shard {
 
     /// Registers the endpoint for native clients, so that its counters appear in the shard's
     /// metrics.
-    pub fn reached_by(&self, endpoint: ShardEndpoint) {
+    pub fn set_native_endpoint(&self, endpoint: ShardEndpoint) {
         self.endpoints.set_quic(endpoint);
     }
 
     /// Starts the maintenance tasks.
-    pub fn maintain(self: &Rc<Self>) {
+    pub fn start_maintenance(self: &Rc<Self>) {
         self.announce_all_companions();
         self.tiering().resume_leader_recoveries();
         let open = maintenance::maintain_open_logs(Rc::clone(self));

@@ -22,7 +22,7 @@ use millrace_net::task_watch::{Work, named};
 use millrace_runtime::sleep;
 
 use super::Shard;
-use super::compaction::ToCompact;
+use super::compaction::CompactionSchedule;
 use super::deadlines::Deadlines;
 use super::rounds::Rounds;
 use crate::clock;
@@ -56,13 +56,13 @@ pub(super) struct MaintenanceSchedule {
     deadlines: Deadlines,
     /// Requests for a full round.
     rounds: Rounds,
-    to_compact: ToCompact,
+    compactions: CompactionSchedule,
 }
 
 impl MaintenanceSchedule {
     /// Schedules a check of a log at `deadline`, unless an earlier one is scheduled.
     pub(super) fn record_deadline(&self, log: LogId, deadline: Timestamp) {
-        self.deadlines.note(log, deadline);
+        self.deadlines.record(log, deadline);
     }
 
     /// Requests a full round, and waits until it has ended.
@@ -71,8 +71,8 @@ impl MaintenanceSchedule {
     }
 
     /// Returns the logs that are due for compaction.
-    pub(super) fn due_for_compaction(&self) -> &ToCompact {
-        &self.to_compact
+    pub(super) fn due_for_compaction(&self) -> &CompactionSchedule {
+        &self.compactions
     }
 }
 
@@ -107,7 +107,7 @@ pub(super) async fn maintain_open_logs(shard: Rc<Shard>) {
                 activity,
                 maintain_unless_stalled(&shard, &partition, is_round),
             );
-            time_slice.awaiting(task).await;
+            time_slice.wait_for(task).await;
             time_slice.proceed().await;
         }
         shard.maintenance.rounds.end(requested);
@@ -214,7 +214,7 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
     }
     partition.repair_if_damaged();
     shard.uploads().start_verification(partition);
-    shard.maintenance.to_compact.schedule_if_due(partition);
+    shard.maintenance.compactions.schedule_if_due(partition);
     let now = clock::timestamp();
     let check = Timestamp(now.0.saturating_add(SPACE_CHECK_INTERVAL_MS));
     let check = log.is_out_of_space().then_some(check);
@@ -244,7 +244,7 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
             from = start.0 - maintained.records,
             to = start.0 - 1,
             records = maintained.records,
-            why = maintained.why.text(),
+            why = maintained.cause.text(),
             "records removed"
         );
     }
@@ -253,7 +253,7 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
         .add(Counter::SegmentsRemoved, maintained.removed as u64);
     // Called for its side effect: it logs a transaction that has been open too long.
     let _ = partition
-        .held_back(shard.config().transaction_max_timeout.0)
+        .blocking_transaction(shard.config().transaction_max_timeout.0)
         .await;
     partition.settle();
     partition.write();
@@ -266,7 +266,7 @@ pub(super) async fn maintain_unopened_logs(shard: Rc<Shard>, directory: Rc<Direc
     // leftovers.
     shard.joined().wait().await;
     shard.remove_leftovers(&directory).await;
-    let mut closed_logs: HashMap<LogId, Closed> = HashMap::default();
+    let mut closed_logs: HashMap<LogId, ClosedLogSchedule> = HashMap::default();
     let pause = UNOPENED_PAUSE * shard.directories().all().len() as u32;
     let is_in_directory = |id| {
         shard
@@ -289,14 +289,14 @@ pub(super) async fn maintain_unopened_logs(shard: Rc<Shard>, directory: Rc<Direc
             .into_iter()
             .filter(|id| shard.owns(*id) && is_in_directory(*id))
         {
-            if shard.partitions.is_in_use(id) || !shard.metadata.is_held(id) {
+            if shard.partitions.is_in_use(id) || !shard.metadata.has_replica(id) {
                 continue;
             }
             let Ok(settings) = shard.metadata.settings(id) else {
                 continue;
             };
             let evicts_early = settings.tiers() && shard.uploads().evicts_early(id);
-            let is_known = |closed: &Closed| {
+            let is_known = |closed: &ClosedLogSchedule| {
                 clock::timestamp() < closed.due
                     && Rc::ptr_eq(&closed.settings, &settings)
                     && (closed.evicts_early || !evicts_early)
@@ -308,7 +308,7 @@ pub(super) async fn maintain_unopened_logs(shard: Rc<Shard>, directory: Rc<Direc
             let due = maintain_unopened(&shard, id).await;
             closed_logs.insert(
                 id,
-                Closed {
+                ClosedLogSchedule {
                     due,
                     settings,
                     evicts_early,
@@ -349,7 +349,7 @@ async fn sleep_check_interval(shard: &Shard) {
 }
 
 /// The retention schedule of a closed log.
-struct Closed {
+struct ClosedLogSchedule {
     /// When to check the log again, unless its topic's settings change.
     due: Timestamp,
     settings: Rc<TopicSettings>,
@@ -359,14 +359,14 @@ struct Closed {
 
 /// Opens a log to apply retention. Returns when it is next due.
 pub(super) async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
-    let at_last = Timestamp(
+    let latest_check = Timestamp(
         clock::timestamp()
             .0
             .saturating_add(UNOPENED_CHECK_INTERVAL_MS),
     );
     // The error is already logged.
     let Ok(partition) = shard.replica(id).await else {
-        return at_last;
+        return latest_check;
     };
     shard.uploads().start(&partition);
     maintain(shard, &partition).await;
@@ -379,7 +379,7 @@ pub(super) async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp
         .chain(uploads)
         .min();
     // Keep a log with a fault open, because closing it would discard the fault's record.
-    if !shard.maintenance.to_compact.schedule_if_due(&partition)
+    if !shard.maintenance.compactions.schedule_if_due(&partition)
         && !partition.has_problem()
         && !has_uploads
         && partition.log().unconfirmed_eviction().is_none()
@@ -387,14 +387,14 @@ pub(super) async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp
         partition.log().release_spares().await;
         shard.partitions.close_unused(&partition);
     }
-    due.map_or(at_last, |due| due.min(at_last))
+    due.map_or(latest_check, |due| due.min(latest_check))
 }
 
 impl Shard {
     /// Returns whether a log has hit a full disk since the last call.
     fn take_disk_full(&self) -> bool {
-        let host = self.replicas.get();
-        host.is_some_and(|host| host.problems.take_disk_full())
+        let context = self.replicas.get();
+        context.is_some_and(|context| context.problems.take_disk_full())
     }
 }
 
@@ -412,7 +412,7 @@ pub(super) async fn sweep_stalled(shard: Rc<Shard>) {
 pub(super) async fn snapshot_every_minute(shard: Rc<Shard>) {
     let latencies = shard.metrics.latencies();
     loop {
-        latencies.fresh().await;
+        latencies.wait_for_new_values().await;
         sleep(MINUTE).await;
         latencies.rotate_minute(millrace_runtime::now()).await;
         for service in shard.services.iter() {

@@ -7,7 +7,7 @@ use millrace_model::{BrokerEpoch, ErrorCode};
 use millrace_replication::Rejection;
 
 use super::presence::Presence;
-use crate::notice::{Awaited, Signal};
+use crate::notice::{Signal, SignalWaiter};
 
 /// This broker's registration and health, and the brokers that have recently failed.
 pub(super) struct Membership {
@@ -57,8 +57,8 @@ impl Membership {
         self.broker_epoch.get().is_some()
     }
 
-    pub(super) fn joined(&self) -> Awaited<'_, ()> {
-        self.joined.awaited()
+    pub(super) fn joined(&self) -> SignalWaiter<'_, ()> {
+        self.joined.waiter()
     }
 
     pub(super) fn condition(&self) -> Condition {

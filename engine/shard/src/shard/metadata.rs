@@ -46,13 +46,13 @@ pub struct MetadataImage {
 impl MetadataImage {
     /// Creates an image of `cluster` for a broker with these topic defaults.
     pub(super) fn new(broker: BrokerId, cluster: Cluster, defaults: TopicSettings) -> Self {
-        let of_all = defaults_in(&cluster, broker, &defaults);
+        let effective_defaults = defaults_in(&cluster, broker, &defaults);
         Self {
             broker,
             cluster: RefCell::new(cluster),
             settings: RefCell::default(),
             configured: RefCell::new(defaults),
-            defaults: RefCell::new(Rc::new(of_all)),
+            defaults: RefCell::new(Rc::new(effective_defaults)),
             changed: Notify::default(),
         }
     }
@@ -61,7 +61,7 @@ impl MetadataImage {
     pub(super) fn replace_image(&self, next: &Cluster, changes: &[Changed]) {
         self.cluster.replace(next.clone());
         self.changed.notify();
-        let mut are_defaults_others = false;
+        let mut have_defaults_changed = false;
         for change in changes {
             match change {
                 Changed::TopicConfigs(id) | Changed::TopicDeleted { id, .. } => {
@@ -69,18 +69,18 @@ impl MetadataImage {
                         self.settings.borrow_mut().remove(&(*id, kind));
                     }
                 }
-                Changed::BrokerConfigs(_) => are_defaults_others = true,
+                Changed::BrokerConfigs(_) => have_defaults_changed = true,
                 Changed::NamedConfigs(owner)
                     if owner.kind == NamedKind::Broker
                         && !owner.holds_pins()
                         && !owner.holds_mirrors() =>
                 {
-                    are_defaults_others = true;
+                    have_defaults_changed = true;
                 }
                 _ => {}
             }
         }
-        if are_defaults_others {
+        if have_defaults_changed {
             self.defaults_changed();
         }
     }
@@ -101,7 +101,7 @@ impl MetadataImage {
     /// Returns a dynamic broker setting: the per-broker value, or else the cluster-wide one.
     pub(crate) fn broker_setting<T: FromStr>(&self, name: &str) -> Option<T> {
         let cluster = self.cluster.borrow();
-        dynamic::of_broker(&cluster, self.broker, name)?
+        dynamic::broker_setting(&cluster, self.broker, name)?
             .parse()
             .ok()
     }
@@ -168,9 +168,9 @@ impl MetadataImage {
         let mut settings = self.settings.borrow_mut();
         let entry = settings.entry((topic.id, kind));
         Rc::clone(entry.or_insert_with(|| {
-            let settings = of_topic(&self.defaults(), topic);
+            let settings = resolve_topic_settings(&self.defaults(), topic);
             Rc::new(match kind {
-                Some(kind) => of_companion(settings, kind),
+                Some(kind) => companion_settings(settings, kind),
                 // Frames are larger than the source's batches, and its log start offset is followed.
                 None if topic.mirror_stage().is_some() => TopicSettings {
                     retention_bytes: None,
@@ -200,7 +200,7 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The partition does not exist, this broker has no replica, or its replica is out of sync.
-    pub fn in_sync(&self, log: LogId) -> Result<(), Rejection> {
+    pub fn check_in_sync(&self, log: LogId) -> Result<(), Rejection> {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
         if partition.in_sync.contains(&self.broker) {
@@ -220,7 +220,7 @@ impl MetadataImage {
 
     /// If this broker is the successor of a partition's stopping leader, waits for the handover,
     /// for at most [`HANDOVER_TIMEOUT`]. Otherwise returns at once.
-    pub async fn succession(&self, log: LogId) {
+    pub async fn wait_for_handover(&self, log: LogId) {
         let completed = async {
             loop {
                 let changed = self.changed.notified();
@@ -260,7 +260,7 @@ impl MetadataImage {
     }
 
     /// Returns whether the partition exists and this broker has a replica of it.
-    pub fn is_held(&self, log: LogId) -> bool {
+    pub fn has_replica(&self, log: LogId) -> bool {
         let cluster = self.cluster.borrow();
         cluster
             .partition_of(log)
@@ -333,16 +333,16 @@ pub fn max_batch_len(shard: &super::Shard, settings: &TopicSettings) -> usize {
 
 /// Returns the effective settings of a topic.
 pub fn settings_of(shard: &super::Shard, topic: &ClusterTopic) -> TopicSettings {
-    of_topic(&shard.metadata.defaults(), topic)
+    resolve_topic_settings(&shard.metadata.defaults(), topic)
 }
 
 /// Resolves the settings of a topic. Internal topics ignore the settings that could delete or alter
 /// their records, so only the broker decides when those are obsolete. Setting `retention.ms` on all
 /// topics must not make groups lose their offsets.
-fn of_topic(defaults: &TopicSettings, topic: &ClusterTopic) -> TopicSettings {
+fn resolve_topic_settings(defaults: &TopicSettings, topic: &ClusterTopic) -> TopicSettings {
     let settings = resolve(defaults, &topic.overrides);
     match is_internal_topic(&topic.name) {
-        true => written_by_broker(settings),
+        true => broker_written_settings(settings),
         // A checkpoint of delayed delivery must not outlive the records that it describes.
         false if settings.delays() => TopicSettings {
             write_caching: false,
@@ -354,24 +354,24 @@ fn of_topic(defaults: &TopicSettings, topic: &ClusterTopic) -> TopicSettings {
 
 /// Derives a companion's settings from its topic's. `min.insync.replicas` must stay the same,
 /// because it decides which replicas are eligible to lead all logs of the partition.
-fn of_companion(settings: TopicSettings, kind: Companion) -> TopicSettings {
+fn companion_settings(settings: TopicSettings, kind: Companion) -> TopicSettings {
     match kind {
         Companion::ShareState => TopicSettings {
             segment_bytes: SHARE_STATE_SEGMENT_BYTES,
             segment_ms: i64::MAX as u64,
-            ..written_by_broker(settings)
+            ..broker_written_settings(settings)
         },
-        Companion::Waiting => trimmed_by_broker(settings),
+        Companion::Waiting => broker_trimmed_settings(settings),
         Companion::Schedule => TopicSettings {
             max_message_bytes: MAX_BATCH_LEN as u32,
-            ..written_by_broker(settings)
+            ..broker_written_settings(settings)
         },
     }
 }
 
 /// Returns the settings of a log that keeps its batches durable and unchanged until the broker
 /// advances the log start offset.
-fn trimmed_by_broker(settings: TopicSettings) -> TopicSettings {
+fn broker_trimmed_settings(settings: TopicSettings) -> TopicSettings {
     TopicSettings {
         cleanup_policy: CleanupPolicy::Delete,
         compression_type: CompressionType::Producer,
@@ -385,14 +385,14 @@ fn trimmed_by_broker(settings: TopicSettings) -> TopicSettings {
     }
 }
 
-/// Like [`trimmed_by_broker`], for a log that must accept the broker's own batches.
-fn written_by_broker(settings: TopicSettings) -> TopicSettings {
+/// Like [`broker_trimmed_settings`], for a log that must accept the broker's own batches.
+fn broker_written_settings(settings: TopicSettings) -> TopicSettings {
     TopicSettings {
-        max_message_bytes: settings.max_message_bytes.max(MAX_OWN_BATCH),
-        message_timestamp_after_max_ms: ANY_TIME,
-        message_timestamp_before_max_ms: ANY_TIME,
+        max_message_bytes: settings.max_message_bytes.max(MAX_INTERNAL_BATCH_LEN),
+        message_timestamp_after_max_ms: NO_TIMESTAMP_LIMIT,
+        message_timestamp_before_max_ms: NO_TIMESTAMP_LIMIT,
         message_timestamp_type: TimestampType::CreateTime,
-        ..trimmed_by_broker(settings)
+        ..broker_trimmed_settings(settings)
     }
 }
 
@@ -400,10 +400,10 @@ fn written_by_broker(settings: TopicSettings) -> TopicSettings {
 const SHARE_STATE_SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The maximum size of the batches that the broker writes to internal topics.
-const MAX_OWN_BATCH: u32 = SHORT_BATCH_LEN as u32;
+const MAX_INTERNAL_BATCH_LEN: u32 = SHORT_BATCH_LEN as u32;
 
 /// Disables the timestamp checks for internal topics.
-const ANY_TIME: u64 = i64::MAX as u64;
+const NO_TIMESTAMP_LIMIT: u64 = i64::MAX as u64;
 
 /// Validates changes to a topic's settings, each a new value or a reset. If the topic does not
 /// exist, only the values are checked. Returns the resulting settings.
@@ -439,7 +439,7 @@ pub fn check_changes(
 /// Returns a broker's topic defaults: its configuration with dynamic settings applied.
 fn defaults_in(cluster: &Cluster, broker: BrokerId, configured: &TopicSettings) -> TopicSettings {
     let defaults = resolve(configured, cluster.configs(ConfigOwner::AllBrokers));
-    dynamic::defaults_of_topics(cluster, broker, defaults)
+    dynamic::effective_topic_defaults(cluster, broker, defaults)
 }
 
 /// Applies overrides that were validated when they were stored. One that this version rejects is
@@ -447,10 +447,10 @@ fn defaults_in(cluster: &Cluster, broker: BrokerId, configured: &TopicSettings) 
 fn resolve(defaults: &TopicSettings, overrides: &[Override]) -> TopicSettings {
     let mut settings = defaults.clone();
     // The cluster's founding IDs are stored among the broker settings, but are not settings.
-    let settings_of = |entry: &&Override| {
+    let is_setting = |entry: &&Override| {
         ![FOUNDING_SETTING, FORMER_FOUNDINGS_SETTING].contains(&entry.name.as_str())
     };
-    for entry in overrides.iter().filter(settings_of) {
+    for entry in overrides.iter().filter(is_setting) {
         if let Err(error) = settings.set(&entry.name, &entry.value) {
             millrace_log::warn!(%error, "ignoring an invalid topic setting");
         }
@@ -529,7 +529,7 @@ mod tests {
         }
     }
 
-    fn unknown_log() -> LogId {
+    fn log_on_other_broker() -> LogId {
         LogId {
             topic: TopicId([9; 16]),
             partition: PartitionId(0),
@@ -583,10 +583,10 @@ mod tests {
     #[test]
     fn only_the_assigned_leader_has_a_leading_epoch() {
         let topics = topics(1);
-        assert!(topics.leading_epoch(log(0)).is_ok() && topics.is_held(log(0)));
-        let rejection = topics.leading_epoch(unknown_log()).unwrap_err();
+        assert!(topics.leading_epoch(log(0)).is_ok() && topics.has_replica(log(0)));
+        let rejection = topics.leading_epoch(log_on_other_broker()).unwrap_err();
         assert_eq!(rejection.code, ErrorCode::NotLeaderOrFollower);
         assert_eq!(rejection.message, "broker 2 leads elsewhere-0");
-        assert!(!topics.is_held(unknown_log()));
+        assert!(!topics.has_replica(log_on_other_broker()));
     }
 }

@@ -70,7 +70,7 @@ use millrace_replication::Rejection;
 use crate::audit::Audit;
 use crate::budget::MemoryBudget;
 use crate::metrics::ShardMetrics;
-use crate::notice::Awaited;
+use crate::notice::SignalWaiter;
 use crate::pages::lent::Lender;
 use crate::partition::replicas::{ReplicaContext, Throttle};
 use crate::peers::Peers;
@@ -116,7 +116,7 @@ pub struct Shard {
     directories: DirectoriesState,
     partitions: Partitions,
     companions: CompanionLogs,
-    openings: RecoveryLimiter,
+    recovery_limiter: RecoveryLimiter,
     /// The context shared by the shard's partitions, created on first use.
     replicas: OnceCell<Rc<ReplicaContext>>,
     /// The limit on follower catch-up.
@@ -174,7 +174,7 @@ impl Shard {
 
     /// Returns when this shard started.
     pub fn started_at(&self) -> Instant {
-        self.info.started()
+        self.info.started_at()
     }
 
     pub fn cluster_id(&self) -> &str {
@@ -183,7 +183,7 @@ impl Shard {
 
     /// Returns the current configuration. Do not cache it, because SIGHUP can change it.
     pub fn config(&self) -> Rc<Config> {
-        self.config.now()
+        self.config.current()
     }
 
     pub fn metadata(&self) -> &MetadataImage {
@@ -287,7 +287,7 @@ impl Shard {
         total.div_ceil(usize::from(self.info.shards().get()))
     }
 
-    pub fn joined(&self) -> Awaited<'_, ()> {
+    pub fn joined(&self) -> SignalWaiter<'_, ()> {
         self.membership.joined()
     }
 
@@ -299,7 +299,7 @@ impl Shard {
         self.membership.check_joined()
     }
 
-    pub fn draining(&self) -> Awaited<'_, ()> {
+    pub fn draining(&self) -> SignalWaiter<'_, ()> {
         self.shutdown.draining()
     }
 

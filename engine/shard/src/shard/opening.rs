@@ -44,7 +44,7 @@ impl Shard {
     /// # Errors
     /// This broker has no replica, it is out of sync, or its log cannot be opened.
     pub async fn in_sync_replica(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Rejection> {
-        self.metadata.in_sync(id)?;
+        self.metadata.check_in_sync(id)?;
         self.replica(id).await
     }
 
@@ -147,7 +147,7 @@ impl Shard {
     /// Applies a metadata change on this shard.
     pub fn apply(self: &Rc<Self>, published: &Published) {
         let is_new_epoch = self.membership.set_broker_epoch(published.broker_epoch);
-        self.presence().learn(
+        self.presence().apply_changes(
             &self.metadata.cluster(),
             &published.cluster,
             &published.changes,
@@ -161,10 +161,10 @@ impl Shard {
         self.metadata
             .replace_image(&published.cluster, &published.changes);
         if let Some(peers) = &self.peers {
-            peers.learn(&published.cluster);
+            peers.apply_image(&published.cluster);
         }
         if self.id() == ShardId(0) {
-            self.throttle.allow(dynamic::replication_rates(
+            self.throttle.set_rates(dynamic::replication_rates(
                 &published.cluster,
                 self.broker(),
             ));
@@ -199,7 +199,7 @@ impl Shard {
                 },
                 Changed::TopicCreated(id) => self.open_replicas(Some(*id)),
                 Changed::Partition { log, .. } => self.partition_changed(*log),
-                Changed::Broker(_) | Changed::BrokerGone(_) => brokers_changed = true,
+                Changed::Broker(_) | Changed::BrokerUnregistered(_) => brokers_changed = true,
                 Changed::Cluster
                 | Changed::Acls
                 | Changed::User(_)
@@ -295,7 +295,7 @@ impl Shard {
     }
 
     fn configure_partition(&self, partition: &Partition, settings: Rc<TopicSettings>) {
-        partition.apply_settings(of_log(settings, partition.id()));
+        partition.apply_settings(log_settings(settings, partition.id()));
         partition.require_keys(|| {
             let visible = self.metadata.settings(partition.id().parent());
             visible.is_ok_and(|settings| settings.cleanup_policy.compacts())
@@ -320,7 +320,7 @@ impl FindPartition for Rc<Shard> {
 }
 
 /// Returns the settings for a partition's log, with segment jitter applied.
-fn of_log(settings: Rc<TopicSettings>, id: LogId) -> Rc<TopicSettings> {
+fn log_settings(settings: Rc<TopicSettings>, id: LogId) -> Rc<TopicSettings> {
     dynamic::with_jitter(&settings, id).map_or(settings, Rc::new)
 }
 
@@ -331,7 +331,7 @@ async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
         Err(rejection) => return finish_opening(shard, id, Err(rejection)).await,
     };
     let head = shard.uploads().head_for_opening(id).await;
-    let permit = shard.openings.turn(directory.index()).await;
+    let permit = shard.recovery_limiter.acquire(directory.index()).await;
     // Boxed after the wait, so that a queued opening takes little memory.
     let result = Box::pin(recover(&shard, directory, id, settings, head, permit)).await;
     finish_opening(shard, id, result).await;
@@ -364,7 +364,13 @@ async fn recover(
     high_watermarks::load(shard, &directory).await;
     let result = directory
         .storage()
-        .open_replica(id, of_log(settings, id), epoch, clock::timestamp(), copies)
+        .open_replica(
+            id,
+            log_settings(settings, id),
+            epoch,
+            clock::timestamp(),
+            copies,
+        )
         .await;
     shard
         .directories()
@@ -373,7 +379,7 @@ async fn recover(
         Ok((log, report)) => {
             let name = partition_name(&shard.metadata.name(id.topic), id);
             log.set_name(&name);
-            notify(&name, &report);
+            log_recovery_report(&name, &report);
             if log.has_damage() && is_only_replica() {
                 Box::pin(repair_only_replica(shard, &name, &log)).await?;
             }
@@ -418,7 +424,7 @@ async fn recover(
 
 async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition>, Rejection>) {
     let has_failed = result.is_err();
-    if !shard.partitions.opened(id, result) {
+    if !shard.partitions.finish_opening(id, result) {
         // The partition was removed in the meantime, and opening may have recreated its log.
         return Box::pin(finish_removal(&shard, id)).await;
     }
@@ -443,11 +449,11 @@ fn reject(name: &str, error: &OpenError) -> Rejection {
     Rejection::new(ErrorCode::KafkaStorageError, message)
 }
 
-fn notify(name: &str, report: &RecoveryReport) {
+fn log_recovery_report(name: &str, report: &RecoveryReport) {
     if let Some(offset) = report.damaged_at {
         millrace_log::error!(partition = name, %offset, "a log is damaged starting at this offset");
     }
-    if let Some(bytes) = report.cut {
+    if let Some(bytes) = report.truncated_at {
         millrace_log::warn!(
             partition = name,
             bytes,

@@ -95,10 +95,10 @@ impl<'a> Pace<'a> {
         mut convert: impl FnMut(T) -> U,
     ) -> Vec<U> {
         let items = items.into_iter();
-        let mut created = Vec::with_capacity(items.size_hint().0);
-        self.for_each(items, |item| created.push(convert(item)))
+        let mut results = Vec::with_capacity(items.size_hint().0);
+        self.for_each(items, |item| results.push(convert(item)))
             .await;
-        created
+        results
     }
 
     /// Like [`Iterator::filter_map`], collected into a vector. Dropped items count towards the
@@ -108,10 +108,10 @@ impl<'a> Pace<'a> {
         items: impl IntoIterator<Item = T>,
         mut convert: impl FnMut(T) -> Option<U>,
     ) -> Vec<U> {
-        let mut created = Vec::new();
-        self.for_each(items, |item| created.extend(convert(item)))
+        let mut results = Vec::new();
+        self.for_each(items, |item| results.extend(convert(item)))
             .await;
-        created
+        results
     }
 
     fn ends_slice(&mut self, items: usize) -> bool {
@@ -165,12 +165,12 @@ mod tests {
     use std::rc::Rc;
 
     use millrace_model::ShardId;
-    use millrace_runtime::{Kind, Start};
+    use millrace_runtime::{Kind, StartOptions};
 
     use super::*;
 
     fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send + 'static) {
-        let options = Start {
+        let options = StartOptions {
             name: "pace".to_owned(),
             core: None,
             kind: Kind::Portable,
@@ -186,13 +186,15 @@ mod tests {
         const LISTINGS: usize = 20;
         const ITEMS: usize = 20 * SLICE_ITEMS;
         run(|| async {
-            let (turns, handled) = (MemoryBudget::new(1, usize::MAX), Rc::new(Cell::new(0)));
+            let (permits, handled) = (MemoryBudget::new(1, usize::MAX), Rc::new(Cell::new(0)));
             for _ in 0..LISTINGS {
-                let (turns, handled) = (turns.clone(), Rc::clone(&handled));
+                let (permits, handled) = (permits.clone(), Rc::clone(&handled));
                 tasks::foreground(async move {
                     let metrics = ShardMetrics::new(ShardId(0));
                     let count = |_| handled.set(handled.get() + 1);
-                    Pace::new(&turns, &metrics).for_each(0..ITEMS, count).await;
+                    Pace::new(&permits, &metrics)
+                        .for_each(0..ITEMS, count)
+                        .await;
                 });
             }
             // The first slice of each listing needs no permit.

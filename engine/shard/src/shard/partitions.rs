@@ -36,7 +36,7 @@ enum Slot {
 pub(super) enum Lookup {
     /// Use the partition.
     Open(Rc<Partition>),
-    /// Open it, then call [`Partitions::opened`].
+    /// Open it, then call [`Partitions::finish_opening`].
     ToOpen,
     /// Wait for [`Partitions::opened_or_removed`], then retry.
     Opening,
@@ -68,7 +68,11 @@ impl Partitions {
 
     /// Records the result of an opening. Returns `false` if the partition was removed in the
     /// meantime.
-    pub(super) fn opened(&self, id: LogId, result: Result<Rc<Partition>, Rejection>) -> bool {
+    pub(super) fn finish_opening(
+        &self,
+        id: LogId,
+        result: Result<Rc<Partition>, Rejection>,
+    ) -> bool {
         let mut slots = self.slots.borrow_mut();
         let is_expected = slots.contains_key(&id);
         if is_expected {
@@ -155,7 +159,7 @@ impl Partitions {
     }
 
     /// Removes the partitions in `removed`, ends their users with `reason`, and returns those that were
-    /// open. A task that is opening one learns of this from [`Partitions::opened`] and removes its
+    /// open. A task that is opening one learns of this from [`Partitions::finish_opening`] and removes its
     /// files; it cannot be reopened before that.
     pub(super) fn remove(
         &self,
@@ -163,18 +167,18 @@ impl Partitions {
         reason: ErrorCode,
     ) -> Vec<Rc<Partition>> {
         let mut ended = Vec::new();
-        let mut leaving = self.removing.borrow_mut();
+        let mut removing = self.removing.borrow_mut();
         for id in removed {
             match self.slots.borrow_mut().remove(&id) {
                 Some(Slot::Open(partition)) => ended.push(partition),
                 Some(Slot::Opening) => {}
                 Some(Slot::Failed(..)) | None => continue,
             }
-            leaving.insert(id);
+            removing.insert(id);
         }
-        drop(leaving);
+        drop(removing);
         for partition in &ended {
-            partition.end(reason);
+            partition.close(reason);
         }
         ended
     }
@@ -199,7 +203,7 @@ impl Partitions {
             && partition.is_settled()
             && partition.is_only_replica()
             && !partition.is_watched()
-            && !partition.is_held();
+            && !partition.needs_destaging();
         if unused {
             self.slots.borrow_mut().remove(&id);
         }

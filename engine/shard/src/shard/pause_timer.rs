@@ -38,7 +38,7 @@ pub(super) struct PauseTimer {
 pub(super) async fn run(shard: Rc<Shard>) {
     let (timer, latencies) = (&shard.pause_timer, shard.metrics.latencies());
     loop {
-        latencies.traffic().await;
+        latencies.wait_for_traffic().await;
         latencies.take_traffic();
         shard.task_watch.pauses().has_timer = true;
         let scheduler = SchedulerStats::open();

@@ -22,7 +22,7 @@ use crate::notice::Notify;
 
 /// The minimum delay of every response. A client and this broker notice a failure at the same
 /// moment, and the client's request may be read first.
-const GRACE: Duration = Duration::from_millis(2);
+const MIN_RESPONSE_DELAY: Duration = Duration::from_millis(2);
 
 /// Maximum time to wait for the cluster to record a failure: a quorum election and a commit.
 const SUSPICION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -51,10 +51,10 @@ impl Presence {
     }
 
     /// Updates the state from a metadata change.
-    pub(super) fn learn(&self, before: &Cluster, after: &Cluster, changes: &[Changed]) {
+    pub(super) fn apply_changes(&self, before: &Cluster, after: &Cluster, changes: &[Changed]) {
         let mut has_changed = false;
         for change in changes {
-            let (Changed::Broker(broker) | Changed::BrokerGone(broker)) = change else {
+            let (Changed::Broker(broker) | Changed::BrokerUnregistered(broker)) = change else {
                 continue;
             };
             has_changed = true;
@@ -73,7 +73,7 @@ impl Presence {
 
     /// Waits until no broker is suspected. A suspicion lasts at most half a second.
     pub async fn suspicions_resolved(&self) {
-        sleep(GRACE).await;
+        sleep(MIN_RESPONSE_DELAY).await;
         loop {
             let now = millrace_runtime::now();
             let Some(until) = self.last_suspicion(now) else {
@@ -130,7 +130,7 @@ mod tests {
                 );
             };
             let task = async {
-                sleep(GRACE * 5).await;
+                sleep(MIN_RESPONSE_DELAY * 5).await;
                 is_reported.set(true);
                 presence.set_suspected(BROKER_1, false);
             };
@@ -157,7 +157,7 @@ mod tests {
             let index = Index(before.applied().0 + 1);
             let applied = self.cluster.apply(index, command).unwrap();
             self.presence
-                .learn(&before, &self.cluster, &applied.changes);
+                .apply_changes(&before, &self.cluster, &applied.changes);
         }
     }
 

@@ -47,7 +47,7 @@ struct OpenAccounts {
 /// A handle to an account.
 #[derive(Clone, Debug)]
 pub struct SharedAccount {
-    all: Arc<Accounts>,
+    accounts: Arc<Accounts>,
     account: Arc<Mutex<Account>>,
 }
 
@@ -64,7 +64,7 @@ pub struct Meter {
 #[derive(Debug)]
 pub struct ClientQuotas {
     /// The quota set that these were resolved from.
-    all: Rc<Quotas>,
+    quota_set: Rc<Quotas>,
     /// Produced bytes.
     pub produced: Option<Rc<Meter>>,
     /// Consumed bytes, and the rate in bytes per second.
@@ -79,7 +79,7 @@ pub struct ClientQuotas {
 pub struct ShardQuotas {
     accounts: Arc<Accounts>,
     /// `None` if no quotas are configured.
-    all: RefCell<Option<Rc<Quotas>>>,
+    quota_set: RefCell<Option<Rc<Quotas>>>,
     meters: RefCell<BTreeMap<Key, Weak<Meter>>>,
     changed: Notify,
 }
@@ -98,7 +98,7 @@ impl Accounts {
         let key = (quota, limit.shared_by.clone());
         let account = match open.accounts.get(&key) {
             Some(existing) => {
-                lock(existing).change(now, limit.amount);
+                lock(existing).set_rate(now, limit.amount);
                 Arc::clone(existing)
             }
             None => {
@@ -109,7 +109,7 @@ impl Accounts {
             }
         };
         SharedAccount {
-            all: Arc::clone(self),
+            accounts: Arc::clone(self),
             account,
         }
     }
@@ -136,12 +136,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl SharedAccount {
     /// Returns how long it takes to get back within the quota.
     pub fn throttle_time(&self) -> Duration {
-        let now = self.all.now_ms();
+        let now = self.accounts.now_ms();
         Duration::from_millis(lock(&self.account).owed_ms(now))
     }
 
     pub fn spend(&self, amount: f64) {
-        let now = self.all.now_ms();
+        let now = self.accounts.now_ms();
         lock(&self.account).spend(now, amount);
     }
 }
@@ -149,7 +149,7 @@ impl SharedAccount {
 impl Meter {
     /// Returns how long a client must wait before it spends more.
     pub fn throttle_time(&self) -> Duration {
-        let now = self.account.all.now_ms();
+        let now = self.account.accounts.now_ms();
         let mut allowance = self.allowance.borrow_mut();
         let Some(renewal) = allowance.due(now) else {
             return Duration::ZERO;
@@ -157,9 +157,10 @@ impl Meter {
         let grant = lock(&self.account.account).grant(now, renewal);
         allowance.renew(now, grant);
         if grant.wait_ms > 0 {
-            let until = &self.account.all.throttled_until_ms[self.quota as usize];
+            let until = &self.account.accounts.throttled_until_ms[self.quota as usize];
             until.fetch_max(now.saturating_add(grant.wait_ms), Ordering::Relaxed);
-            lock(&self.account.all.throttled_clients).insert(self.quota, Arc::clone(&self.clients));
+            lock(&self.account.accounts.throttled_clients)
+                .insert(self.quota, Arc::clone(&self.clients));
         }
         Duration::from_millis(grant.wait_ms)
     }
@@ -182,7 +183,7 @@ impl ShardQuotas {
     pub(super) fn new(accounts: Arc<Accounts>) -> Self {
         Self {
             accounts,
-            all: RefCell::default(),
+            quota_set: RefCell::default(),
             meters: RefCell::default(),
             changed: Notify::default(),
         }
@@ -190,7 +191,7 @@ impl ShardQuotas {
 
     /// Returns whether any quotas are configured.
     pub fn is_configured(&self) -> bool {
-        self.all.borrow().is_some()
+        self.quota_set.borrow().is_some()
     }
 
     /// Returns the kinds of quota that have delayed a client of this broker since the quotas last
@@ -226,18 +227,18 @@ impl ShardQuotas {
 
     /// Returns whether a client's cached quotas are still current.
     pub fn are_current(&self, quotas: &ClientQuotas) -> bool {
-        let quota_set = self.all.borrow();
+        let quota_set = self.quota_set.borrow();
         quota_set
             .as_ref()
-            .is_some_and(|quota_set| Rc::ptr_eq(quota_set, &quotas.all))
+            .is_some_and(|quota_set| Rc::ptr_eq(quota_set, &quotas.quota_set))
     }
 
     /// Resolves a client's quotas, which may be cached while they are current. Returns `None` if no
     /// quotas are configured.
     pub fn of_client(&self, user: Option<&str>, client_id: &str) -> Option<ClientQuotas> {
-        let quota_set = self.all.borrow().clone()?;
+        let quota_set = self.quota_set.borrow().clone()?;
         let user = user.unwrap_or(ANONYMOUS_USER);
-        let limit = |quota| quota_set.of_client(quota, user, client_id);
+        let limit = |quota| quota_set.client_limit(quota, user, client_id);
         let meter = |quota| limit(quota).map(|limit| (self.meter(quota, &limit), limit.amount));
         let mutations = limit(Quota::ControllerMutations);
         Some(ClientQuotas {
@@ -246,13 +247,13 @@ impl ShardQuotas {
             time: meter(Quota::RequestTime).map(|(meter, _)| meter),
             mutations: mutations
                 .map(|limit| self.accounts.open(Quota::ControllerMutations, &limit)),
-            all: quota_set,
+            quota_set,
         })
     }
 
     /// Returns the connection rate account for an address.
     pub fn of_address(&self, address: IpAddr) -> Option<SharedAccount> {
-        let limit = self.all.borrow().as_ref()?.of_address(address)?;
+        let limit = self.quota_set.borrow().as_ref()?.address_limit(address)?;
         Some(self.accounts.open(Quota::ConnectionRate, &limit))
     }
 
@@ -277,13 +278,13 @@ impl ShardQuotas {
         meter
     }
 
-    fn learn(&self, cluster: &Cluster) {
+    fn reload(&self, cluster: &Cluster) {
         // A change ends all delays.
         for until in &self.accounts.throttled_until_ms {
             until.store(0, Ordering::Relaxed);
         }
         let has_any = cluster.quotas().len() > 0;
-        self.all
+        self.quota_set
             .replace(has_any.then(|| Rc::new(Quotas::new(cluster))));
         self.changed.notify();
     }
@@ -297,7 +298,7 @@ impl Shard {
 
     /// Reloads the quotas from the current metadata.
     pub(super) fn reload_quotas(&self) {
-        self.quotas.learn(&self.metadata.cluster());
+        self.quotas.reload(&self.metadata.cluster());
     }
 }
 

@@ -35,20 +35,20 @@ pub(super) struct RecoveryLimiter {
 impl RecoveryLimiter {
     /// Creates the limit for a shard with this `shard.memory.bytes`.
     pub(super) fn new(shard_memory: usize, directories: usize) -> Self {
-        let turns = (shard_memory / BYTES_PER_OPENING).clamp(MIN_PERMITS, MAX_PERMITS);
-        let per_directory = (turns / directories).max(2);
+        let total_permits = (shard_memory / BYTES_PER_OPENING).clamp(MIN_PERMITS, MAX_PERMITS);
+        let per_directory = (total_permits / directories).max(2);
         Self {
             permits: (0..directories)
                 .map(|_| MemoryBudget::new(per_directory, usize::MAX))
                 .collect(),
-            max_workers: turns / 2,
+            max_workers: total_permits / 2,
             queue: RefCell::default(),
             workers: Cell::new(0),
         }
     }
 
     /// Waits until one more log may be recovered.
-    pub(super) async fn turn(&self, directory: DirectoryIndex) -> Permit {
+    pub(super) async fn acquire(&self, directory: DirectoryIndex) -> Permit {
         let permit = self.permits[usize::from(directory.0)].acquire(1).await;
         permit.expect("one permit is within the limit, and the number of waiters is unlimited")
     }
@@ -61,7 +61,7 @@ impl RecoveryLimiter {
 impl Shard {
     /// Queues a replica to be opened in the background.
     pub(super) fn queue_opening(self: &Rc<Self>, log: LogId) {
-        let limiter = &self.openings;
+        let limiter = &self.recovery_limiter;
         limiter.queue.borrow_mut().push_back(log);
         if limiter.workers.get() >= limiter.max_workers {
             return;
@@ -69,10 +69,10 @@ impl Shard {
         limiter.workers.set(limiter.workers.get() + 1);
         let shard = Rc::clone(self);
         tasks::catch_up_detached(async move {
-            let limiter = &shard.openings;
+            let limiter = &shard.recovery_limiter;
             while let Some(log) = limiter.next() {
                 // The replica may have been reassigned in the meantime.
-                if shard.metadata.is_held(log) && shard.draining().raised().is_none() {
+                if shard.metadata.has_replica(log) && shard.draining().raised().is_none() {
                     // The error is already logged.
                     let _ = shard.replica(log).await;
                 }

@@ -22,14 +22,14 @@ use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
 /// Returns the cumulative producer load of all shards.
-async fn produced(shard: Weak<Shard>) -> ProducerLoad {
+async fn producer_load(shard: Weak<Shard>) -> ProducerLoad {
     let mut total = ProducerLoad::default();
     let Some(shard) = shard.upgrade() else {
         return total;
     };
-    let of_one = async |shard: Rc<Shard>| ProducerLoad::of(&shard.metrics);
+    let shard_load = async |shard: Rc<Shard>| ProducerLoad::of(&shard.metrics);
     // A shard that has ended has no producers.
-    for load in shard.on_all(of_one).await.into_iter().flatten() {
+    for load in shard.on_all(shard_load).await.into_iter().flatten() {
         total.add(&load);
     }
     total
@@ -46,7 +46,7 @@ impl Shard {
                 .get_or_init(|| Rc::new(PeerReplicas(Rc::downgrade(self))));
             if let Some(peers) = self.peers.clone() {
                 let shard = Rc::downgrade(self);
-                context.link(PeerLink { peers, shard });
+                context.set_link(PeerLink { peers, shard });
             }
             context
         })
@@ -69,9 +69,9 @@ impl Shard {
                 ..ReplicaSettings::default()
             },
             throttle: Arc::clone(&self.throttle),
-            produced: Box::new({
+            collect_producer_load: Box::new({
                 let shard = shard.clone();
-                move || Box::pin(produced(shard.clone()))
+                move || Box::pin(producer_load(shard.clone()))
             }),
             metrics: self.metrics.clone(),
             budget: match is_planted(Planted::SharedMemory) {
@@ -172,7 +172,7 @@ impl Shard {
             self.keep_open_log(partition);
         }
         self.directories().record_unassigned(log);
-        match self.metadata.is_held(log) {
+        match self.metadata.has_replica(log) {
             true => self.open_if_replicated(log),
             // Most changes concern partitions that this broker never had.
             false if self.partitions.is_in_use(log) => self.remove_unassigned(log),
@@ -208,7 +208,10 @@ impl Shard {
                 .flat_map(|it| self.own_logs(it))
                 .collect()
         };
-        for log in logs.into_iter().filter(|log| self.metadata.is_held(*log)) {
+        for log in logs
+            .into_iter()
+            .filter(|log| self.metadata.has_replica(*log))
+        {
             self.open_if_replicated(log);
         }
     }
@@ -222,7 +225,7 @@ impl Shard {
             let partition = cluster.partition_of(log);
             partition.is_some_and(|partition| partition.replicas.len() > 1)
         };
-        let has_replica = self.metadata.is_held(log);
+        let has_replica = self.metadata.has_replica(log);
         let is_ready = self.membership.is_registered() && self.partitions.open(log).is_none();
         if is_replicated && has_replica && is_ready {
             self.queue_opening(log);

@@ -20,14 +20,14 @@ const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60)
 pub(super) struct Rounds {
     requested: Cell<u64>,
     ended: Cell<u64>,
-    is_requested: Notify,
-    has_ended: Notify,
+    round_requested: Notify,
+    round_ended: Notify,
 }
 
 impl Rounds {
     /// Resolves when a round is requested.
     pub(super) fn requested(&self) -> Notified<'_> {
-        self.is_requested.notified()
+        self.round_requested.notified()
     }
 
     /// Called when maintenance starts. If a round is pending, returns its number for
@@ -40,7 +40,7 @@ impl Rounds {
     pub(super) fn end(&self, round: Option<u64>) {
         if let Some(round) = round {
             self.ended.set(round);
-            self.has_ended.notify();
+            self.round_ended.notify();
         }
     }
 
@@ -48,9 +48,9 @@ impl Rounds {
     pub(super) async fn run_round(&self) {
         let round = self.requested.get() + 1;
         self.requested.set(round);
-        self.is_requested.notify();
+        self.round_requested.notify();
         loop {
-            let ended = self.has_ended.notified();
+            let ended = self.round_ended.notified();
             if self.ended.get() >= round {
                 return;
             }
@@ -65,7 +65,7 @@ pub struct ShardRegistry(Mutex<Vec<flume::Sender<Message>>>);
 
 impl ShardRegistry {
     /// Registers shards to be notified.
-    pub fn connect(&self, inboxes: &[flume::Sender<Message>]) {
+    pub fn register(&self, inboxes: &[flume::Sender<Message>]) {
         let mut registered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         registered.extend_from_slice(inboxes);
     }

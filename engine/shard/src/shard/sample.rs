@@ -9,7 +9,7 @@ use millrace_model::Companion;
 use millrace_net::pauses::PauseCause;
 
 use super::Shard;
-use super::snapshot::gather_ring;
+use super::snapshot::gather_runtime_stats;
 use crate::metrics::{Counter, Stage};
 use crate::partition::problems::ProblemKind;
 
@@ -54,10 +54,10 @@ impl Shard {
     }
 
     fn counters(&self) -> ShardCounters {
-        gather_ring(&self.metrics);
+        gather_runtime_stats(&self.metrics);
         self.gather_journal();
         let counter = |counter| self.metrics.counter(counter);
-        let acks = self.metrics.acknowledged();
+        let acks = self.metrics.ack_latencies();
         let durable = self.metrics.counts(Stage::Device);
         let writes = self.directories().iter().map(|it| it.device.totals());
         let writes = writes.reduce(|sum, next| (sum.0 + next.0, sum.1 + next.1));

@@ -36,7 +36,7 @@ pub trait Service: Any {
     }
 
     /// Called after the configuration has been reloaded.
-    fn configured(&self, shard: &Rc<Shard>) {
+    fn config_reloaded(&self, shard: &Rc<Shard>) {
         let _ = shard;
     }
 
@@ -89,7 +89,10 @@ pub trait Service: Any {
     }
 
     /// Lists the service's connections.
-    fn connected<'a>(&'a self, shard: &'a Rc<Shard>) -> ServiceFuture<'a, Vec<Connected>> {
+    fn list_connections<'a>(
+        &'a self,
+        shard: &'a Rc<Shard>,
+    ) -> ServiceFuture<'a, Vec<ListedConnection>> {
         let _ = shard;
         Box::pin(async { Vec::new() })
     }
@@ -110,7 +113,7 @@ pub struct UnavailablePartition {
     pub message: String,
 }
 
-/// The clients that a [`UnavailablePartition`] partition does not serve.
+/// The clients that an [`UnavailablePartition`] does not serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockedClients {
     All,
@@ -121,7 +124,7 @@ pub enum BlockedClients {
 }
 
 /// An entry of a shard's connection listing.
-pub struct Connected {
+pub struct ListedConnection {
     /// Distinguishes connections from the same address.
     pub id: usize,
     pub entry: ConnectionEntry,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_runtime::sleep;
 
-use crate::notice::{Awaited, Notify, Signal};
+use crate::notice::{Notify, Signal, SignalWaiter};
 
 /// The shutdown phase of a shard, and the sessions that draining waits for.
 #[derive(Default)]
@@ -58,8 +58,8 @@ impl ShutdownState {
         self.sessions.get()
     }
 
-    pub(super) fn draining(&self) -> Awaited<'_, ()> {
-        self.draining.awaited()
+    pub(super) fn draining(&self) -> SignalWaiter<'_, ()> {
+        self.draining.waiter()
     }
 
     /// Resolves when the shard must stop.

@@ -61,7 +61,7 @@ impl Shard {
         self.gather_journal();
         self.metrics
             .raise_to(Counter::Stalls, self.task_watch.stalls());
-        gather_ring(&self.metrics);
+        gather_runtime_stats(&self.metrics);
         self.endpoints.gather(&self.metrics);
     }
 
@@ -117,8 +117,8 @@ impl Shard {
     /// Returns the partitions that this shard leads but cannot serve, although their logs work.
     pub fn blocked(&self) -> Vec<UnavailablePartition> {
         let mut waiting = recovery::waiting_leaders(self);
-        if let Some(host) = self.replicas.get() {
-            for (log, (since, error)) in &*host.failed_recoveries.borrow() {
+        if let Some(context) = self.replicas.get() {
+            for (log, (since, error)) in &*context.failed_recoveries.borrow() {
                 let message = format!(
                     "it is unavailable until its leader has read its state from the object store: {error}; repair the store or restore the object"
                 );
@@ -140,20 +140,20 @@ impl Shard {
 
     /// Returns the faults of this shard's open logs, ordered by log id. Cheap if there are none.
     pub fn problems(&self) -> Vec<ProblemReport> {
-        let host = self.replicas.get();
-        host.map_or_else(Vec::new, |host| {
-            host.problems.all(|topic| self.metadata.name(topic))
+        let context = self.replicas.get();
+        context.map_or_else(Vec::new, |context| {
+            context.problems.all(|topic| self.metadata.name(topic))
         })
     }
 
     /// Returns this shard's open logs in which an open transaction holds back `read_committed`
     /// consumers.
     #[boxed]
-    pub async fn held_back(&self) -> Vec<(LogId, BlockingTransaction)> {
+    pub async fn blocking_transactions(&self) -> Vec<(LogId, BlockingTransaction)> {
         let max_timeout = self.config().transaction_max_timeout.0;
         let (mut transactions, mut pace) = (Vec::new(), self.pace());
         for partition in self.partitions.all_open() {
-            let blocking = partition.held_back(max_timeout).await;
+            let blocking = partition.blocking_transaction(max_timeout).await;
             transactions.extend(blocking.map(|blocking| (partition.id().parent(), blocking)));
             pace.step().await;
         }
@@ -228,16 +228,16 @@ impl Shard {
 }
 
 /// Adds the runtime's file I/O and CPU statistics. Reading them resets them.
-pub(super) fn gather_ring(metrics: &ShardMetrics) {
-    let done = millrace_runtime::take_stats();
-    metrics.add(Counter::DeviceReads, done.reads);
-    metrics.add(Counter::DeviceReadBytes, done.read_bytes);
-    metrics.add(Counter::DeviceWrites, done.writes);
-    metrics.add(Counter::DeviceWriteBytes, done.write_bytes);
-    let open = metrics.gauge(Gauge::OpenFiles) + done.opened;
-    metrics.set(Gauge::OpenFiles, open.saturating_sub(done.closed));
+pub(super) fn gather_runtime_stats(metrics: &ShardMetrics) {
+    let stats = millrace_runtime::take_stats();
+    metrics.add(Counter::DeviceReads, stats.reads);
+    metrics.add(Counter::DeviceReadBytes, stats.read_bytes);
+    metrics.add(Counter::DeviceWrites, stats.writes);
+    metrics.add(Counter::DeviceWriteBytes, stats.write_bytes);
+    let open = metrics.gauge(Gauge::OpenFiles) + stats.opened;
+    metrics.set(Gauge::OpenFiles, open.saturating_sub(stats.closed));
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    metrics.add(Counter::TaskMicros, micros(done.ran));
+    metrics.add(Counter::TaskMicros, micros(stats.run_time));
     metrics.raise_to(Counter::CpuMicros, micros(thread_time()));
     metrics.raise_to(
         Counter::RunQueueMicros,

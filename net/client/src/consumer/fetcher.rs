@@ -70,7 +70,7 @@ pub(crate) struct BufferPermits {
 
 /// The retry policy for opening the initial stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Opening {
+pub(crate) enum OpenPolicy {
     /// Report the error to the caller.
     Once,
     /// Retry until the stream opens or the partition is revoked. Used by group members, because the
@@ -85,7 +85,7 @@ pub(crate) struct Fetcher {
     /// Identifies this task's items to the consumer.
     pub(crate) index: usize,
     pub(crate) reset: OffsetReset,
-    pub(crate) opening: Opening,
+    pub(crate) open_policy: OpenPolicy,
     pub(crate) items: flume::Sender<(usize, Item)>,
     /// The consumer's buffer budget in bytes, shared by all partitions.
     pub(crate) bytes: Arc<Semaphore>,
@@ -116,10 +116,10 @@ impl Fetcher {
         let mut attempt = 0_u32;
         let retries = self.client.retries(RetryOn::Failover);
         let mut storage_errors = 0_u32;
-        let mut is_behind_damage = false;
+        let mut follows_corruption = false;
         loop {
             (from, position) = self
-                .read_nearby(from, position, &mut is_behind_damage)
+                .read_nearby(from, position, &mut follows_corruption)
                 .await;
             let before = position;
             attempt = attempt.saturating_add(1);
@@ -131,7 +131,7 @@ impl Fetcher {
                         self.notify(Item::Opened(opened));
                     }
                     let mut at = opened.start;
-                    let (source, damage) = (Source::Leader, &mut is_behind_damage);
+                    let (source, damage) = (Source::Leader, &mut follows_corruption);
                     let forwarding = self.forward(&link, &mut frames, &mut at, source, damage);
                     let ended = race(forwarding, self.rack_replica_available()).await;
                     position = Some(at);
@@ -146,9 +146,9 @@ impl Fetcher {
                     .remote()
                     .disconnected("the partition leader has changed"),
             };
-            let is_damage = error.code() == ErrorCode::CorruptMessage;
-            is_behind_damage |= is_damage;
-            storage_errors = match is_damage || error.code() == ErrorCode::KafkaStorageError {
+            let is_corruption = error.code() == ErrorCode::CorruptMessage;
+            follows_corruption |= is_corruption;
+            storage_errors = match is_corruption || error.code() == ErrorCode::KafkaStorageError {
                 true if position == before => storage_errors + 1,
                 _ => 0,
             };
@@ -156,9 +156,9 @@ impl Fetcher {
                 return self.fail(self.with_reason(error).await);
             }
             match self.recovery_action(&error, position, attempt, &retries) {
-                After::Retry => {}
-                After::Reset(spec) => from = spec,
-                After::Fail => return self.fail(error),
+                RecoveryAction::Retry => {}
+                RecoveryAction::Reset(spec) => from = spec,
+                RecoveryAction::Fail => return self.fail(error),
             }
             tracing::debug!(log = %self.log, %error, "reopening the consume stream");
             let moved = self.client.find_leader(self.log).await;
@@ -176,10 +176,10 @@ impl Fetcher {
         frames: &mut FrameReceiver,
         position: &mut Offset,
         source: Source,
-        is_behind_damage: &mut bool,
+        follows_corruption: &mut bool,
     ) -> ClientError {
         loop {
-            let forward = self.forward_one(link, frames, position, source, is_behind_damage);
+            let forward = self.forward_one(link, frames, position, source, follows_corruption);
             match forward.await {
                 Ok(true) => {}
                 Ok(false) => return frames.ended(),
@@ -232,7 +232,7 @@ impl Fetcher {
         frames: &mut FrameReceiver,
         position: &mut Offset,
         source: Source,
-        is_behind_damage: &mut bool,
+        follows_corruption: &mut bool,
     ) -> Result<bool, ClientError> {
         let frame_permit = Arc::clone(&self.frame_permits).acquire_owned().await;
         let frame_permit = frame_permit.map_err(|_| ClientError::Closed)?;
@@ -255,7 +255,7 @@ impl Fetcher {
             };
             self.notify(Item::Frame(BufferedFrame {
                 bytes: frame.into_bytes(),
-                follows_corruption: std::mem::take(is_behind_damage),
+                follows_corruption: std::mem::take(follows_corruption),
                 permits,
             }));
         }
@@ -268,25 +268,31 @@ impl Fetcher {
         position: Option<Offset>,
         attempt: u32,
         retries: &Retries<'_>,
-    ) -> After {
+    ) -> RecoveryAction {
         match (error.code(), self.reset) {
             (ErrorCode::OffsetOutOfRange, OffsetReset::Earliest) => {
                 tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the earliest offset");
-                After::Reset(OffsetSpec::Earliest)
+                RecoveryAction::Reset(OffsetSpec::Earliest)
             }
             (ErrorCode::OffsetOutOfRange, OffsetReset::Latest) => {
                 tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the latest offset");
-                After::Reset(OffsetSpec::Latest)
+                RecoveryAction::Reset(OffsetSpec::Latest)
             }
             // An error during the initial open is reported; an established consumer retries.
-            _ if position.is_some() && error.is_retriable() && !error.is_gone() => After::Retry,
-            _ if self.opening == Opening::Retry && error.is_retriable() => After::Retry,
-            _ if attempt < OPEN_ATTEMPTS && matches!(error, ClientError::Disconnected { .. }) => {
-                After::Retry
+            _ if position.is_some() && error.is_retriable() && !error.is_gone() => {
+                RecoveryAction::Retry
             }
-            _ if retries.should_retry(error) => After::Retry,
-            _ if attempt < CONGESTED_ATTEMPTS && self.is_delayed_by_records(error) => After::Retry,
-            _ => After::Fail,
+            _ if self.open_policy == OpenPolicy::Retry && error.is_retriable() => {
+                RecoveryAction::Retry
+            }
+            _ if attempt < OPEN_ATTEMPTS && matches!(error, ClientError::Disconnected { .. }) => {
+                RecoveryAction::Retry
+            }
+            _ if retries.should_retry(error) => RecoveryAction::Retry,
+            _ if attempt < CONGESTED_ATTEMPTS && self.is_delayed_by_records(error) => {
+                RecoveryAction::Retry
+            }
+            _ => RecoveryAction::Fail,
         }
     }
 
@@ -321,7 +327,7 @@ impl Fetcher {
 }
 
 /// The action to take after a stream has ended.
-enum After {
+enum RecoveryAction {
     Retry,
     Reset(OffsetSpec),
     Fail,

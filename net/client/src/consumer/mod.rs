@@ -14,7 +14,7 @@ use millrace_model::{Decompressor, LogId, MAX_FRAME_LEN, Offset, PartitionId};
 use millrace_wire::{OffsetSpec, Topic};
 use tokio::sync::Semaphore;
 
-use self::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, Opening};
+use self::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, OpenPolicy};
 pub use self::record::{ConsumerRecord, RecordHeader};
 pub use self::stream::RecordStream;
 use crate::{Client, ClientError};
@@ -120,10 +120,10 @@ pub struct Consumer {
     items: flume::Receiver<(usize, Item)>,
     /// Frames received but not needed yet. Bounded, because each frame holds its buffer permits.
     parked: VecDeque<(usize, BufferedFrame)>,
-    current: Option<Current>,
+    current: Option<CurrentFrame>,
     /// Errors of other partitions that occurred while waiting for one partition to open.
     failures: VecDeque<ClientError>,
-    scratch: Decompressor,
+    decompressor: Decompressor,
     decompressed_bytes_max: usize,
 }
 
@@ -160,7 +160,7 @@ struct Partition {
 
 /// The frame whose records are currently being returned.
 #[derive(Debug)]
-struct Current {
+struct CurrentFrame {
     partition: usize,
     records: vec::IntoIter<ConsumerRecord>,
     next: Offset,
@@ -209,7 +209,7 @@ impl Consumer {
             parked: VecDeque::new(),
             current: None,
             failures: VecDeque::new(),
-            scratch: Decompressor::new(),
+            decompressor: Decompressor::new(),
             decompressed_bytes_max: options.decompressed_bytes_max,
         };
         for index in 0..consumer.partitions.len() {
@@ -332,7 +332,7 @@ impl Consumer {
             log: partition.log,
             index: partition.number,
             reset: self.fetch_state.reset,
-            opening: Opening::Once,
+            open_policy: OpenPolicy::Once,
             items: self.fetch_state.items.clone(),
             bytes: Arc::clone(&self.fetch_state.bytes),
             buffer_bytes: self.fetch_state.buffer_bytes,
@@ -443,7 +443,7 @@ impl Consumer {
             partition.log,
             &fetched.bytes,
             partition.position,
-            &mut self.scratch,
+            &mut self.decompressor,
             self.decompressed_bytes_max,
         );
         partition.failed = decoded.is_err();
@@ -454,7 +454,7 @@ impl Consumer {
             return lost.map_or(Ok(()), Err);
         }
         let (records, _permits) = (records.into_iter(), fetched.permits);
-        self.current = Some(Current {
+        self.current = Some(CurrentFrame {
             partition: index,
             records,
             next,

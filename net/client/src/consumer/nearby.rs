@@ -26,14 +26,14 @@ impl Fetcher {
         &self,
         from: OffsetSpec,
         position: Option<Offset>,
-        is_behind_damage: &mut bool,
+        follows_corruption: &mut bool,
     ) -> (OffsetSpec, Option<Offset>) {
         let mut position = position;
-        let reading = self.try_nearby(from, &mut position, is_behind_damage);
+        let reading = self.try_nearby(from, &mut position, follows_corruption);
         match reading.await {
             Ok(()) => {}
             Err(error) => {
-                *is_behind_damage |= error.code() == ErrorCode::CorruptMessage;
+                *follows_corruption |= error.code() == ErrorCode::CorruptMessage;
                 tracing::debug!(log = %self.log, %error, "stopped fetching from the nearby replica");
             }
         }
@@ -44,7 +44,7 @@ impl Fetcher {
         &self,
         from: OffsetSpec,
         position: &mut Option<Offset>,
-        is_behind_damage: &mut bool,
+        follows_corruption: &mut bool,
     ) -> Result<(), ClientError> {
         let Some(rack) = &self.rack else {
             return Ok(());
@@ -64,7 +64,7 @@ impl Fetcher {
             self.notify(Item::Opened(opened));
         }
         let at = position.insert(opened.start);
-        let forwarding = self.forward(&link, &mut frames, at, Source::Nearby, is_behind_damage);
+        let forwarding = self.forward(&link, &mut frames, at, Source::Nearby, follows_corruption);
         Err(forwarding.await)
     }
 

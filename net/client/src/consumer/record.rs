@@ -39,7 +39,7 @@ pub(crate) fn decode(
     log: LogId,
     bytes: &Bytes,
     position: Offset,
-    scratch: &mut Decompressor,
+    decompressor: &mut Decompressor,
     limit: usize,
 ) -> Result<(Vec<ConsumerRecord>, Offset), ClientError> {
     let damaged = |reason: String| ClientError::Damaged {
@@ -58,7 +58,7 @@ pub(crate) fn decode(
         bytes,
         &batch,
         |offset| offset >= position,
-        scratch,
+        decompressor,
         limit,
     );
     Ok((records.map_err(|error| damaged(error.to_string()))?, next))
@@ -70,11 +70,11 @@ pub(crate) fn decode_batch(
     bytes: &Bytes,
     batch: &RecordBatch<'_>,
     filter: impl Fn(Offset) -> bool,
-    scratch: &mut Decompressor,
+    decompressor: &mut Decompressor,
     limit: usize,
 ) -> Result<Vec<ConsumerRecord>, BatchError> {
     let mut selected = Vec::new();
-    for record in batch.records(scratch, limit)? {
+    for record in batch.records(decompressor, limit)? {
         let record = record?;
         if filter(record.offset) {
             selected.push(record);
@@ -85,7 +85,7 @@ pub(crate) fn decode_batch(
             .iter()
             .map(|record| owned(log, record, |part| bytes.slice_ref(part)))
             .collect(),
-        // The scratch buffer is reused for the next batch, so copy the records out.
+        // The decompressor's buffer is reused for the next batch, so copy the records out.
         _ => copied_records(log, &selected),
     };
     Ok(records)
@@ -184,9 +184,16 @@ mod tests {
 
     #[test]
     fn compressed_or_not_the_records_are_the_same() {
-        let (log, mut scratch) = (LogId::default(), Decompressor::new());
+        let (log, mut decompressor) = (LogId::default(), Decompressor::new());
         let mut read = |compression| {
-            decode(log, &frame(compression), Offset(4), &mut scratch, 1 << 20).unwrap()
+            decode(
+                log,
+                &frame(compression),
+                Offset(4),
+                &mut decompressor,
+                1 << 20,
+            )
+            .unwrap()
         };
         let plain = read(Compression::None);
         assert_eq!(plain.0.len(), 6);
@@ -199,13 +206,14 @@ mod tests {
 
     #[test]
     fn decompression_bombs_and_bit_flips_are_errors() {
-        let (log, mut scratch) = (LogId::default(), Decompressor::new());
+        let (log, mut decompressor) = (LogId::default(), Decompressor::new());
         let zstd = frame(Compression::Zstd);
-        let error = decode(log, &zstd, Offset(0), &mut scratch, 10).unwrap_err();
+        let error = decode(log, &zstd, Offset(0), &mut decompressor, 10).unwrap_err();
         assert!(matches!(error, ClientError::Damaged { .. }), "{error}");
         let mut flipped = zstd.to_vec();
         flipped[100] ^= 1;
-        let flipped = decode(log, &flipped.into(), Offset(0), &mut scratch, 1 << 20).unwrap_err();
+        let flipped =
+            decode(log, &flipped.into(), Offset(0), &mut decompressor, 1 << 20).unwrap_err();
         assert!(matches!(flipped, ClientError::Damaged { .. }), "{flipped}");
     }
 }

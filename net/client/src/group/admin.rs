@@ -155,16 +155,16 @@ pub(super) async fn commit_offsets(
     send_commit(client, GroupRequest::Commit(commit), count).await
 }
 
-/// Commits offsets that take effect when the writer's transaction commits.
+/// Commits offsets that take effect when the transaction commits.
 pub(super) async fn commit_offsets_in(
     client: &Client,
-    writer: &TransactionState,
+    transaction: &TransactionState,
     commit: GroupCommit,
 ) -> Result<Vec<ErrorCode>, ClientError> {
     let count = commit.offsets.len();
     let commit = TransactionalCommit {
-        transactional_id: writer.id().to_string(),
-        producer: writer.producer(),
+        transactional_id: transaction.id().to_string(),
+        producer: transaction.producer(),
         commit,
     };
     let request = GroupRequest::CommitInTransaction(Box::new(commit));
@@ -232,7 +232,7 @@ async fn call_once(
     group: &str,
     request: &Request,
 ) -> Result<Response, ClientError> {
-    let cached_coordinator = |client: &Client| client.shared().directory().coordinator(group);
+    let cached_coordinator = |client: &Client| client.shared().metadata_cache().coordinator(group);
     if cached_coordinator(client).is_none() {
         client.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await?;
     }

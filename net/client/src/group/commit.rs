@@ -68,16 +68,16 @@ impl Committer {
     pub(super) async fn commit_in_transaction(
         &self,
         offsets: &[CommitOffset],
-        writer: &TransactionState,
+        transaction: &TransactionState,
     ) -> Result<(), ClientError> {
-        writer.begin();
+        transaction.mark_used();
         let attempt = async || {
             let commit = self.commit_of(offsets)?;
-            let codes = commit_offsets_in(&self.client, writer, commit).await?;
+            let codes = commit_offsets_in(&self.client, transaction, commit).await?;
             all_committed(&codes, offsets)
         };
         let committed = retry_commit(&self.client, attempt).await;
-        committed.inspect_err(|error| writer.fail(error.clone()))
+        committed.inspect_err(|error| transaction.fail(error.clone()))
     }
 
     async fn try_once(&self, offsets: &[CommitOffset]) -> Result<(), ClientError> {
@@ -109,9 +109,9 @@ pub(crate) async fn commit_as_non_member(
     client: &Client,
     group: &str,
     offsets: Vec<CommitOffset>,
-    writer: &TransactionState,
+    transaction: &TransactionState,
 ) -> Result<(), ClientError> {
-    writer.begin();
+    transaction.mark_used();
     let attempt = async || {
         let commit = GroupCommit {
             group: group.to_owned(),
@@ -120,11 +120,11 @@ pub(crate) async fn commit_as_non_member(
             instance: None,
             offsets: offsets.clone(),
         };
-        let codes = commit_offsets_in(client, writer, commit).await?;
+        let codes = commit_offsets_in(client, transaction, commit).await?;
         all_committed(&codes, &offsets)
     };
     let committed = retry_commit(client, attempt).await;
-    committed.inspect_err(|error| writer.fail(error.clone()))
+    committed.inspect_err(|error| transaction.fail(error.clone()))
 }
 
 /// Retries a transactional commit while its error is retriable.
@@ -159,7 +159,7 @@ fn all_committed(codes: &[ErrorCode], offsets: &[CommitOffset]) -> Result<(), Cl
 }
 
 /// Returns the partition's processed offset as an offset to commit.
-pub(super) fn processed_of(slot: &Slot) -> CommitOffset {
+pub(super) fn processed_offset(slot: &Slot) -> CommitOffset {
     let partition = &slot.partition;
     commit_offset(&partition.topic, partition.log.partition.0, slot.processed)
 }

@@ -13,7 +13,7 @@ use millrace_wire::{CommitOffset, TopicPartitions};
 use rustls::crypto::ring;
 use tokio::sync::watch;
 
-use super::commit::{CommitRetries, Committer, processed_of, to_commit};
+use super::commit::{CommitRetries, Committer, processed_offset, to_commit};
 use super::driver::{Activity, Command, Driver, Event};
 use super::membership::Membership;
 use super::reader::{Reader, Slot, Until};
@@ -96,14 +96,14 @@ impl GroupConsumer {
         )?;
         let member = member_id();
         let now = shared.runtime.now();
-        let (commands, received) = flume::unbounded();
-        let (events, to_carry_out) = flume::unbounded();
+        let (commands, command_receiver) = flume::unbounded();
+        let (events, event_receiver) = flume::unbounded();
         let (epoch, known_epoch) = watch::channel(None);
         let activity = Arc::new(Activity::default());
         let driver = Driver {
             client: client.clone(),
             membership: Membership::new(now, options.heartbeat(member.clone())),
-            commands: received,
+            commands: command_receiver,
             events,
             epoch,
             activity: Arc::clone(&activity),
@@ -124,7 +124,7 @@ impl GroupConsumer {
             options,
             committer,
             reader,
-            events: to_carry_out,
+            events: event_receiver,
             commands,
             activity,
             steps: VecDeque::new(),
@@ -144,7 +144,7 @@ impl GroupConsumer {
     async fn join(&mut self) -> Result<(), ClientError> {
         while !self.joined {
             let event = self.events.recv_async().await;
-            self.take(event.map_err(|_| ClientError::Closed)?)?;
+            self.handle_event(event.map_err(|_| ClientError::Closed)?)?;
         }
         Ok(())
     }
@@ -223,14 +223,14 @@ impl GroupConsumer {
             .iter()
             .map(|(partition, offset)| (partition.log, *offset))
             .collect();
-        self.reader.committed(&offsets);
+        self.reader.mark_committed(&offsets);
         Ok(())
     }
 
     /// Commits the position of every partition as part of a transaction.
     pub(crate) async fn commit_in_transaction(
         &mut self,
-        writer: &TransactionState,
+        transaction: &TransactionState,
     ) -> Result<(), ClientError> {
         if self.options.commit != CommitMode::Manual {
             return Err(ClientError::Options {
@@ -241,15 +241,17 @@ impl GroupConsumer {
         }
         let _call = self.begin_call();
         self.reader.mark_processed();
-        let offsets: Vec<_> = self.reader.uncommitted().map(processed_of).collect();
+        let offsets: Vec<_> = self.reader.uncommitted().map(processed_offset).collect();
         let uncommitted = self.reader.uncommitted();
         let logs: Vec<_> = uncommitted
             .map(|slot| (slot.partition.log, slot.processed))
             .collect();
         if !offsets.is_empty() {
             let committer = &self.committer;
-            committer.commit_in_transaction(&offsets, writer).await?;
-            self.reader.committed(&logs);
+            committer
+                .commit_in_transaction(&offsets, transaction)
+                .await?;
+            self.reader.mark_committed(&logs);
         }
         Ok(())
     }
@@ -335,7 +337,7 @@ impl GroupConsumer {
             // A failed commit is retried in the next interval and before partitions are released.
             let commit = self.commit_request(CommitRetries::Short);
             match self.requests.auto_commit.run(&self.client, commit).await {
-                Ok(offsets) => self.reader.committed(&offsets),
+                Ok(offsets) => self.reader.mark_committed(&offsets),
                 Err(error) => {
                     tracing::debug!(group = %self.options.group, %error, "a commit failed")
                 }
@@ -352,7 +354,9 @@ impl GroupConsumer {
         };
         let arrived = race(self.events.recv_async(), self.reader.load(until));
         match race(arrived, time).await {
-            Either::Left(Either::Left(event)) => self.take(event.map_err(|_| ClientError::Closed)?),
+            Either::Left(Either::Left(event)) => {
+                self.handle_event(event.map_err(|_| ClientError::Closed)?)
+            }
             Either::Left(Either::Right(loaded)) => loaded,
             Either::Right(()) => Ok(()),
         }
@@ -360,12 +364,12 @@ impl GroupConsumer {
 
     fn drain_events(&mut self) -> Result<(), ClientError> {
         while let Ok(event) = self.events.try_recv() {
-            self.take(event)?;
+            self.handle_event(event)?;
         }
         Ok(())
     }
 
-    fn take(&mut self, event: Event) -> Result<(), ClientError> {
+    fn handle_event(&mut self, event: Event) -> Result<(), ClientError> {
         match event {
             Event::Start(partitions) => self.steps.push_back(Step::Start(partitions)),
             Event::Release(partitions) => self.steps.push_back(Step::Release {
@@ -489,7 +493,7 @@ impl GroupConsumer {
             let uncommitted = self.reader.uncommitted();
             let processed: Vec<_> = uncommitted
                 .filter(|slot| partitions.contains(&slot.partition) && !is_listed(slot))
-                .map(processed_of)
+                .map(processed_offset)
                 .collect();
             offsets.extend(processed);
         }
@@ -527,7 +531,7 @@ impl GroupConsumer {
     async fn commit_processed(&mut self) -> Result<(), ClientError> {
         self.requests = Requests::default();
         let offsets = self.commit_request(CommitRetries::Long).await?;
-        self.reader.committed(&offsets);
+        self.reader.mark_committed(&offsets);
         Ok(())
     }
 
@@ -536,7 +540,7 @@ impl GroupConsumer {
         &self,
         retries: CommitRetries,
     ) -> impl Future<Output = Result<Vec<(LogId, Offset)>, ClientError>> + use<> {
-        let offsets: Vec<_> = self.reader.uncommitted().map(processed_of).collect();
+        let offsets: Vec<_> = self.reader.uncommitted().map(processed_offset).collect();
         let logs: Vec<_> = self
             .reader
             .uncommitted()
@@ -551,12 +555,12 @@ impl GroupConsumer {
         }
     }
 
-    fn begin_call(&self) -> Call {
+    fn begin_call(&self) -> CallGuard {
         if self.activity.begin() {
             // If the driver has ended, the membership is already over.
             let _ = self.commands.send(Command::Resumed);
         }
-        Call(Arc::clone(&self.activity))
+        CallGuard(Arc::clone(&self.activity))
     }
 }
 
@@ -571,9 +575,9 @@ impl std::fmt::Debug for GroupConsumer {
 }
 
 /// A guard that marks an application call as in progress.
-struct Call(Arc<Activity>);
+struct CallGuard(Arc<Activity>);
 
-impl Drop for Call {
+impl Drop for CallGuard {
     fn drop(&mut self) {
         self.0.end();
     }

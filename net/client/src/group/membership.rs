@@ -213,15 +213,15 @@ impl Membership {
     fn set_target(&mut self, partitions: Vec<AssignedPartitions>) -> bool {
         self.target.clear();
         let mut has_all_names = true;
-        for of_topic in partitions {
-            has_all_names &= !of_topic.topic.is_empty();
-            if of_topic.topic.is_empty() {
+        for assigned in partitions {
+            has_all_names &= !assigned.topic.is_empty();
+            if assigned.topic.is_empty() {
                 continue;
             }
-            let name: Arc<str> = of_topic.topic.into();
-            self.target.extend(of_topic.partitions.iter().map(|&id| {
+            let name: Arc<str> = assigned.topic.into();
+            self.target.extend(assigned.partitions.iter().map(|&id| {
                 let log = LogId {
-                    topic: of_topic.id,
+                    topic: assigned.id,
                     partition: PartitionId(id),
                 };
                 (log, Arc::clone(&name))
@@ -235,9 +235,9 @@ impl Membership {
     fn reconcile(&mut self, effects: &mut Vec<Effect>) {
         let should_release =
             |log: &LogId| !self.target.contains_key(log) && !self.releasing.contains(log);
-        let release = listed(self.owned.iter().filter(|(log, _)| should_release(log)));
+        let release = to_group_partitions(self.owned.iter().filter(|(log, _)| should_release(log)));
         let missing = |log: &LogId| !self.owned.contains_key(log);
-        let start = listed(self.target.iter().filter(|(log, _)| missing(log)));
+        let start = to_group_partitions(self.target.iter().filter(|(log, _)| missing(log)));
         self.releasing
             .extend(release.iter().map(|partition| partition.log));
         self.add_owned(&start);
@@ -312,7 +312,7 @@ impl Membership {
         self.releasing.clear();
         let lost = std::mem::take(&mut self.owned);
         if !lost.is_empty() {
-            effects.push(Effect::Lose(listed(lost.iter())));
+            effects.push(Effect::Lose(to_group_partitions(lost.iter())));
         }
     }
 
@@ -387,13 +387,15 @@ impl Membership {
         let mut heartbeat = self.template.clone();
         heartbeat.epoch = epoch;
         if self.phase == Phase::Member {
-            heartbeat.owned = grouped(self.owned.keys());
+            heartbeat.owned = group_by_topic(self.owned.keys());
         }
         effects.push(Effect::Heartbeat(heartbeat));
     }
 }
 
-fn listed<'a>(partitions: impl Iterator<Item = (&'a LogId, &'a Arc<str>)>) -> Vec<GroupPartition> {
+fn to_group_partitions<'a>(
+    partitions: impl Iterator<Item = (&'a LogId, &'a Arc<str>)>,
+) -> Vec<GroupPartition> {
     let partition = |(log, topic): (&LogId, &Arc<str>)| GroupPartition {
         topic: Arc::clone(topic),
         log: *log,
@@ -401,7 +403,7 @@ fn listed<'a>(partitions: impl Iterator<Item = (&'a LogId, &'a Arc<str>)>) -> Ve
     partitions.map(partition).collect()
 }
 
-fn grouped<'a>(logs: impl Iterator<Item = &'a LogId>) -> Vec<OwnedPartitions> {
+fn group_by_topic<'a>(logs: impl Iterator<Item = &'a LogId>) -> Vec<OwnedPartitions> {
     let mut owned: Vec<OwnedPartitions> = Vec::new();
     for log in logs {
         match owned.last_mut() {

@@ -21,7 +21,7 @@ fn log(partition: u32) -> LogId {
 }
 
 fn assignment(epoch: i32, partitions: &[u32]) -> Input {
-    let of_topic = AssignedPartitions {
+    let assigned = AssignedPartitions {
         id: TopicId([7; 16]),
         topic: "orders".into(),
         partitions: partitions.to_vec(),
@@ -29,7 +29,7 @@ fn assignment(epoch: i32, partitions: &[u32]) -> Input {
     Input::Response(Ok(GroupAssignment {
         epoch,
         heartbeat_interval_ms: INTERVAL_MS,
-        partitions: Some(vec![of_topic]),
+        partitions: Some(vec![assigned]),
     }))
 }
 
@@ -104,7 +104,7 @@ fn format_effect(effect: &Effect) -> String {
         numbers.join(" ")
     };
     match effect {
-        Effect::Heartbeat(heartbeat) => format_effects(heartbeat),
+        Effect::Heartbeat(heartbeat) => format_heartbeat(heartbeat),
         Effect::Start(partitions) => format!("start {}", numbers(partitions)),
         Effect::Release(partitions) => format!("release {}", numbers(partitions)),
         Effect::Lose(partitions) => format!("lose {}", numbers(partitions)),
@@ -114,11 +114,11 @@ fn format_effect(effect: &Effect) -> String {
     }
 }
 
-fn format_effects(heartbeat: &GroupHeartbeat) -> String {
+fn format_heartbeat(heartbeat: &GroupHeartbeat) -> String {
     let owned: Vec<_> = heartbeat
         .owned
         .iter()
-        .flat_map(|of_topic| of_topic.partitions.iter().map(ToString::to_string))
+        .flat_map(|topic| topic.partitions.iter().map(ToString::to_string))
         .collect();
     format!("heartbeat {} owns [{}]", heartbeat.epoch, owned.join(" "))
 }

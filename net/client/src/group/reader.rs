@@ -13,7 +13,7 @@ use millrace_wire::OffsetSpec;
 use tokio::sync::Semaphore;
 
 use super::{GroupPartition, GroupRecord};
-use crate::consumer::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, Opening};
+use crate::consumer::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, OpenPolicy};
 use crate::consumer::{FRAMES_PER_PARTITION, record};
 use crate::{Client, ClientError, ConsumerRecord, OffsetReset};
 
@@ -56,15 +56,15 @@ pub(super) struct Reader {
     bytes: Arc<Semaphore>,
     /// Frames received but not needed yet. Bounded, because each frame holds its buffer permits.
     parked: VecDeque<(usize, BufferedFrame)>,
-    current: Option<Current>,
+    current: Option<CurrentFrame>,
     /// The slot whose records were returned last.
     last: Option<usize>,
-    scratch: Decompressor,
+    decompressor: Decompressor,
 }
 
 /// The frame whose records are currently being returned.
 #[derive(Debug)]
-struct Current {
+struct CurrentFrame {
     number: usize,
     topic: Arc<str>,
     records: vec::IntoIter<ConsumerRecord>,
@@ -109,7 +109,7 @@ impl Reader {
             parked: VecDeque::new(),
             current: None,
             last: None,
-            scratch: Decompressor::new(),
+            decompressor: Decompressor::new(),
         })
     }
 
@@ -184,7 +184,7 @@ impl Reader {
             log: partition.log,
             index: number,
             reset: self.reset,
-            opening: Opening::Retry,
+            open_policy: OpenPolicy::Retry,
             items: self.sender.clone(),
             bytes: Arc::clone(&self.bytes),
             buffer_bytes: self.buffer_bytes,
@@ -257,10 +257,10 @@ impl Reader {
     }
 
     /// Records these offsets as committed.
-    pub(super) fn committed(&mut self, offsets: &[(LogId, Offset)]) {
+    pub(super) fn mark_committed(&mut self, offsets: &[(LogId, Offset)]) {
         for slot in self.slots.values_mut() {
-            let of_slot = offsets.iter().find(|(log, _)| *log == slot.partition.log);
-            if let Some((_, offset)) = of_slot {
+            let entry = offsets.iter().find(|(log, _)| *log == slot.partition.log);
+            if let Some((_, offset)) = entry {
                 slot.committed = Some(*offset);
             }
         }
@@ -355,7 +355,7 @@ impl Reader {
             slot.partition.log,
             &fetched.bytes,
             slot.position,
-            &mut self.scratch,
+            &mut self.decompressor,
             self.decompressed_bytes_max,
         );
         slot.failed = decoded.is_err();
@@ -368,7 +368,7 @@ impl Reader {
             let lost = lost.filter(|_| fetched.follows_corruption);
             return lost.map_or(Ok(()), Err);
         }
-        self.current = Some(Current {
+        self.current = Some(CurrentFrame {
             number,
             topic: Arc::clone(&slot.partition.topic),
             records: records.into_iter(),

@@ -36,17 +36,17 @@ enum Content {
 }
 
 impl Batch {
-    pub(super) fn new(gathering: OpenBatch, deadline: Instant) -> Self {
+    pub(super) fn new(open: OpenBatch, deadline: Instant) -> Self {
         Self {
-            record_count: gathering.builder.record_count(),
-            content: Content::Records(gathering.builder),
+            record_count: open.builder.record_count(),
+            content: Content::Records(open.builder),
             stamp: None,
             may_be_stored: false,
             deadline,
             rejection: None,
             corruption_errors: 0,
-            completion: gathering.completion,
-            _reservation: gathering.reservation,
+            completion: open.completion,
+            _reservation: open.reservation,
         }
     }
 
@@ -122,13 +122,13 @@ mod tests {
         builder
             .append(None, Some(b"value"), [], Timestamp(7))
             .unwrap();
-        let gathering = OpenBatch {
+        let open = OpenBatch {
             builder,
             completion: Completion::default(),
             reservation: None,
             since: Instant::now(),
         };
-        Batch::new(gathering, Instant::now())
+        Batch::new(open, Instant::now())
     }
 
     fn stamp(id: i64, sequence: i32) -> ProducerStamp {

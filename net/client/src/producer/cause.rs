@@ -24,7 +24,7 @@ pub(super) struct StorageErrorReason(Arc<Mutex<CachedReason>>);
 struct CachedReason {
     /// The time of the last query.
     queried_at: Option<Instant>,
-    why: Option<Arc<str>>,
+    reason: Option<Arc<str>>,
 }
 
 impl StorageErrorReason {
@@ -46,20 +46,20 @@ impl StorageErrorReason {
             let (name, reports) = (options.name(), reports.clone());
             let runtime = client.shared().runtime.clone();
             runtime.spawn(async move { cause.query(&client, log, &name, &reports).await });
-        } else if let Some(reason) = &cached.why {
+        } else if let Some(reason) = &cached.reason {
             reports.report(rejected(&options.name(), reason));
         }
     }
 
     /// Returns the cached explanation, if any.
     pub(super) fn cached_reason(&self) -> Option<Arc<str>> {
-        self.lock().why.clone()
+        self.lock().reason.clone()
     }
 
     async fn query(&self, client: &Client, log: LogId, name: &str, reports: &Reports) {
         let reason = client.reason(log).await;
         let reason: Arc<str> = reason.map_or_else(|| UNKNOWN.into(), Arc::from);
-        self.lock().why = Some(Arc::clone(&reason));
+        self.lock().reason = Some(Arc::clone(&reason));
         reports.report(rejected(name, &reason));
     }
 

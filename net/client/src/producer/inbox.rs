@@ -58,7 +58,7 @@ pub(super) type Receipt = oneshot::Sender<()>;
 pub(super) struct Inbox {
     limits: BatchLimits,
     /// The transaction state, for a transactional producer.
-    writer: Option<Arc<TransactionState>>,
+    transaction: Option<Arc<TransactionState>>,
     open: Option<OpenBatch>,
     closed: VecDeque<OpenBatch>,
     /// The results of all started batches. Completed ones are removed from the front.
@@ -81,10 +81,10 @@ pub(super) struct AppendOutcome {
 }
 
 impl Inbox {
-    pub(super) fn new(limits: BatchLimits, writer: Option<Arc<TransactionState>>) -> Self {
+    pub(super) fn new(limits: BatchLimits, transaction: Option<Arc<TransactionState>>) -> Self {
         Self {
             limits,
-            writer,
+            transaction,
             open: None,
             closed: VecDeque::new(),
             pending_results: VecDeque::new(),
@@ -96,7 +96,7 @@ impl Inbox {
     }
 
     /// Adds a record to the open batch, or to a new one when it would grow too large.
-    pub(super) fn leave(
+    pub(super) fn add(
         &mut self,
         now: Instant,
         partition: PartitionId,
@@ -227,7 +227,7 @@ impl Inbox {
 
     fn start(&mut self, now: Instant) -> OpenBatch {
         self.flush = false;
-        let completion = Completion::for_transaction(self.writer.clone());
+        let completion = Completion::for_transaction(self.transaction.clone());
         while self
             .pending_results
             .pop_front_if(|result| result.is_complete())
@@ -235,7 +235,7 @@ impl Inbox {
         {}
         self.pending_results.push_back(completion.batch_result());
         let mut builder = self.spare.take().unwrap_or_default();
-        builder.set_in_transaction(self.writer.is_some());
+        builder.set_in_transaction(self.transaction.is_some());
         OpenBatch {
             builder,
             completion,

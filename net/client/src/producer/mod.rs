@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use self::inbox::{BatchLimits, Inbox, Reservation};
 pub(crate) use self::outstanding::Outstanding;
 pub use self::partitioner::Partitioner;
-use self::partitioner::Sticky;
+use self::partitioner::StickyPartition;
 use self::pump::{Mailbox, Pump};
 use self::queue::QueueOptions;
 pub use self::record::{Delivery, ProducerRecord, RecordMetadata};
@@ -51,7 +51,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Maximum time that an unclosed producer delays program exit. This is enough for a responsive
 /// broker, and short if the program exits because no broker responds.
-const END_TIMEOUT: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Options for a producer.
 #[derive(Clone, Debug)]
@@ -133,14 +133,14 @@ pub struct Producer {
     topic: Topic,
     options: ProducerOptions,
     buffer: Arc<Semaphore>,
-    sticky: Arc<Sticky>,
+    sticky: Arc<StickyPartition>,
     /// Indexed by partition. The mailbox and its task are created with the first record.
     mailboxes: Vec<OnceLock<Arc<Mailbox>>>,
     reports: Reports,
     /// Set once the topic is known to support delays, which never changes.
     supports_delays: OnceLock<()>,
     /// The transaction state, for a transactional producer.
-    writer: Option<Arc<TransactionState>>,
+    transaction: Option<Arc<TransactionState>>,
 }
 
 impl Producer {
@@ -157,25 +157,25 @@ impl Producer {
         }
         Ok(Self {
             buffer: Arc::new(Semaphore::new(options.buffer_bytes)),
-            sticky: Arc::new(Sticky::new(topic.partitions())),
+            sticky: Arc::new(StickyPartition::new(topic.partitions())),
             mailboxes: (0..topic.partitions()).map(|_| OnceLock::new()).collect(),
             client,
             topic,
             options,
             reports: Reports::default(),
             supports_delays: OnceLock::new(),
-            writer: None,
+            transaction: None,
         })
     }
 
-    /// Opens a producer whose records belong to this writer's transactions.
+    /// Opens a producer whose records belong to transactions.
     pub(crate) async fn open_in_transactions(
         client: Client,
         options: ProducerOptions,
-        writer: Arc<TransactionState>,
+        transaction: Arc<TransactionState>,
     ) -> Result<Self, ClientError> {
         let mut producer = Self::open(client, options).await?;
-        producer.writer = Some(writer);
+        producer.transaction = Some(transaction);
         Ok(producer)
     }
 
@@ -204,7 +204,7 @@ impl Producer {
         let now = self.client.shared().runtime.now();
         let outcome = mailbox
             .inbox()
-            .leave(now, partition, &record, timestamp, reservation)?;
+            .add(now, partition, &record, timestamp, reservation)?;
         if outcome.closed {
             self.sticky.batch_closed(partition.0);
         }
@@ -310,7 +310,7 @@ impl Producer {
 
     fn mailbox(&self, partition: PartitionId) -> &Arc<Mailbox> {
         self.mailboxes[partition.0 as usize].get_or_init(|| {
-            let inbox = Inbox::new(self.batch_limits(), self.writer.clone());
+            let inbox = Inbox::new(self.batch_limits(), self.transaction.clone());
             let mailbox = Arc::new(Mailbox::new(inbox, self.options.acks));
             self.client.shared().outstanding.add(&mailbox);
             let pump = Pump::new(
@@ -324,7 +324,7 @@ impl Producer {
                 self.reports.clone(),
             );
             let runtime = &self.client.shared().runtime;
-            match self.writer {
+            match self.transaction {
                 None => runtime.spawn(pump.run()),
                 Some(_) => {
                     let mailbox = Arc::clone(&mailbox);
@@ -358,7 +358,7 @@ impl Producer {
             compression_level: options.compression_level,
             max_in_flight: options.max_in_flight,
             delivery_timeout: options.delivery_timeout,
-            writer: self.writer.clone(),
+            transaction: self.transaction.clone(),
         }
     }
 }
@@ -370,8 +370,8 @@ impl Drop for Producer {
             mailbox.wake();
         }
         let mailboxes = || self.mailboxes.iter().filter_map(OnceLock::get);
-        let is_sent = || mailboxes().all(|mailbox| mailbox.is_gone());
-        block_until(END_TIMEOUT, is_sent);
+        let is_sent = || mailboxes().all(|mailbox| mailbox.is_finished());
+        block_until(EXIT_TIMEOUT, is_sent);
     }
 }
 

@@ -15,12 +15,12 @@ pub enum Partitioner {
 
 /// The current partition of the sticky partitioner.
 #[derive(Debug)]
-pub(super) struct Sticky {
+pub(super) struct StickyPartition {
     current: AtomicU32,
     partitions: u32,
 }
 
-impl Sticky {
+impl StickyPartition {
     /// Starts at a random partition, to spread the load of many short-lived producers.
     pub(super) fn new(partitions: u32) -> Self {
         Self {
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn a_closed_batch_advances_only_its_own_sticky_partition() {
-        let sticky = Sticky::new(3);
+        let sticky = StickyPartition::new(3);
         let first = sticky.current();
         sticky.batch_closed((first + 1) % 3);
         assert_eq!(sticky.current(), first);

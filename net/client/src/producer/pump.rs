@@ -11,11 +11,11 @@ use millrace_wire::{Ack, Acks};
 use tokio::sync::{Notify, Semaphore};
 
 use super::inbox::{Inbox, Receipt};
-use super::partitioner::Sticky;
+use super::partitioner::StickyPartition;
 use super::queue::{Next, Queue, QueueOptions, RETRY_BACKOFF, is_sequence_error};
 use super::retried_errors::Reports;
 use super::writer::TransactionState;
-use crate::client::SILENCE;
+use crate::client::LEADER_CHECK_INTERVAL;
 use crate::link::Link;
 use crate::runtime::{Either, Runtime, race};
 use crate::streams::{AckReceiver, FrameSender, open_produce};
@@ -76,7 +76,7 @@ impl Mailbox {
     }
 
     /// Returns whether the partition's task has ended.
-    pub(super) fn is_gone(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         self.running.is_closed()
     }
 
@@ -99,7 +99,7 @@ impl Mailbox {
 pub(super) struct Pump {
     pub(super) client: Client,
     pub(super) mailbox: Arc<Mailbox>,
-    pub(super) sticky: Arc<Sticky>,
+    pub(super) sticky: Arc<StickyPartition>,
     pub(super) options: QueueOptions,
     queue: Queue,
     /// The part of the current frame that the transport has not accepted yet.
@@ -138,7 +138,7 @@ enum Event {
     Acknowledged(Result<Option<Ack>, ClientError>),
     /// The inbox or a timer needs attention.
     Wake,
-    /// The broker has been silent for [`SILENCE`] with batches in flight.
+    /// The broker has been silent for [`LEADER_CHECK_INTERVAL`] with batches in flight.
     Silent,
 }
 
@@ -146,7 +146,7 @@ impl Pump {
     pub(super) fn new(
         client: Client,
         mailbox: Arc<Mailbox>,
-        sticky: Arc<Sticky>,
+        sticky: Arc<StickyPartition>,
         options: QueueOptions,
         reports: Reports,
     ) -> Self {
@@ -170,8 +170,17 @@ impl Pump {
         while self.wait_for_batches().await {
             let log = self.options.log;
             let link = self.client.link(log);
-            let writer = self.options.writer.as_deref().map(TransactionState::id);
-            let opening = open_produce(&link, log, self.options.acks, writer.map(|id| &**id));
+            let transactional_id = self
+                .options
+                .transaction
+                .as_deref()
+                .map(TransactionState::id);
+            let opening = open_produce(
+                &link,
+                log,
+                self.options.acks,
+                transactional_id.map(|id| &**id),
+            );
             match race(opening, self.client.leader_changed(log, &link)).await {
                 Either::Left(Ok((mut sender, mut acks, _))) => {
                     self.last_response_at = self.runtime().now();
@@ -182,7 +191,7 @@ impl Pump {
                         StopReason::Broken(error) => self.on_stream_error(&error).await,
                     }
                 }
-                Either::Left(Err(error)) => self.not_opened(&error).await,
+                Either::Left(Err(error)) => self.on_open_error(&error).await,
                 Either::Right(()) => {}
             }
         }
@@ -221,7 +230,7 @@ impl Pump {
 
     /// Handles a failure to open a stream. Fails all batches if the error is not retriable or the
     /// topic is gone.
-    async fn not_opened(&mut self, error: &ClientError) {
+    async fn on_open_error(&mut self, error: &ClientError) {
         let error = &self.client.with_topic_name(self.options.log, error.clone());
         if !error.is_retriable() || error.is_gone() {
             let now = self.runtime().now();
@@ -267,11 +276,11 @@ impl Pump {
             let handled = match self.next_event(sender, acks, next_check_at).await {
                 Event::Wake => Ok(()),
                 Event::Written(Ok(())) if self.outgoing.is_empty() => {
-                    self.queue.written();
+                    self.queue.record_written();
                     Ok(())
                 }
                 Event::Written(written) => written,
-                Event::Acknowledged(Ok(Some(ack))) => self.acknowledged(&ack, acks),
+                Event::Acknowledged(Ok(Some(ack))) => self.handle_acks(&ack, acks),
                 Event::Acknowledged(Ok(None)) => Err(acks.ended()),
                 Event::Silent => self.check_leader_change(link).await,
                 Event::Acknowledged(Err(error)) => Err(error),
@@ -352,14 +361,14 @@ impl Pump {
         }
     }
 
-    fn acknowledged(&mut self, ack: &Ack, acks: &mut AckReceiver) -> Result<(), ClientError> {
+    fn handle_acks(&mut self, ack: &Ack, acks: &mut AckReceiver) -> Result<(), ClientError> {
         let now = self.runtime().now();
         self.last_response_at = now;
-        self.queue.acknowledged(now, ack)?;
+        self.queue.handle_ack(now, ack)?;
         let mut last = *ack;
         self.report(&last);
         while let Some(ack) = acks.next_ready() {
-            self.queue.acknowledged(now, &ack)?;
+            self.queue.handle_ack(now, &ack)?;
             last = ack;
             self.report(&last);
         }
@@ -415,8 +424,10 @@ impl Pump {
     ) -> Event {
         let timer = next_check_at.map(|at| self.runtime().sleep_until(at));
         let should_check_leader = self.queue.has_in_flight() && self.client.has_other_brokers();
-        let silent = should_check_leader
-            .then(|| self.runtime().sleep_until(self.last_response_at + SILENCE));
+        let silent = should_check_leader.then(|| {
+            self.runtime()
+                .sleep_until(self.last_response_at + LEADER_CHECK_INTERVAL)
+        });
         let outgoing = Some(&mut self.outgoing).filter(|bytes| !bytes.is_empty());
         let written = or_never(outgoing.map(|bytes| sender.send_some(bytes)));
         let stream = race(acks.next(), written);

@@ -1,7 +1,7 @@
 //! A state machine, without I/O, for one partition's batches from closing to acknowledgement. It
 //! handles ordering, sequence numbers, retries and expiry.
 //!
-//! A batch is first *waiting*, then *awaiting* its acknowledgement on the current stream. A batch
+//! A batch is first *waiting*, then *in flight* on the current stream. A batch
 //! with a retriable error is set aside until all later batches have been answered; then all are
 //! resent in order.
 //!
@@ -28,7 +28,7 @@ use millrace_wire::{Ack, Acks, ProducerIdentity};
 use super::batch::Batch;
 use super::cause::StorageErrorReason;
 use super::inbox::OpenBatch;
-use super::record::Stored;
+use super::record::BatchPosition;
 use super::writer::TransactionState;
 use crate::ClientError;
 
@@ -52,7 +52,7 @@ pub(super) struct QueueOptions {
     pub(super) max_in_flight: usize,
     pub(super) delivery_timeout: Duration,
     /// The transaction state, for a transactional producer.
-    pub(super) writer: Option<Arc<TransactionState>>,
+    pub(super) transaction: Option<Arc<TransactionState>>,
 }
 
 impl QueueOptions {
@@ -110,14 +110,14 @@ impl Queue {
     }
 
     /// Appends a batch to the queue.
-    pub(super) fn accept(&mut self, gathering: OpenBatch) {
-        let deadline = gathering.since + self.options.delivery_timeout;
-        self.waiting.push_back(Batch::new(gathering, deadline));
+    pub(super) fn accept(&mut self, batch: OpenBatch) {
+        let deadline = batch.since + self.options.delivery_timeout;
+        self.waiting.push_back(Batch::new(batch, deadline));
     }
 
     /// Returns the next action. A returned frame is considered sent.
     pub(super) fn next(&mut self, now: Instant) -> Next {
-        if let Some(writer) = &self.options.writer {
+        if let Some(transaction) = &self.options.transaction {
             if self.gap {
                 self.fail(&ClientError::Broker {
                     code: ErrorCode::TransactionAbortable,
@@ -126,7 +126,7 @@ impl Queue {
                 });
                 return Next::Wait(None);
             }
-            let ProducerIdentity { id, epoch } = writer.producer();
+            let ProducerIdentity { id, epoch } = transaction.producer();
             if self.identity != Some((id, epoch)) {
                 self.set_producer_id(id, epoch);
             }
@@ -216,9 +216,9 @@ impl Queue {
 
     /// Records that the transport has accepted the whole frame last returned by [`Queue::next`].
     /// Without acknowledgements, this completes the batch.
-    pub(super) fn written(&mut self) {
+    pub(super) fn record_written(&mut self) {
         if self.options.acks == Acks::None {
-            let stored = Stored {
+            let stored = BatchPosition {
                 base_offset: None,
                 append_timestamp: Timestamp::NONE,
             };
@@ -230,10 +230,10 @@ impl Queue {
     }
 
     /// Handles the acknowledgement of the oldest batch in flight.
-    pub(super) fn acknowledged(&mut self, now: Instant, ack: &Ack) -> Result<(), ClientError> {
+    pub(super) fn handle_ack(&mut self, now: Instant, ack: &Ack) -> Result<(), ClientError> {
         let Some(mut batch) = self.in_flight.pop_front() else {
-            let what = "received an acknowledgement with no frame in flight".to_owned();
-            return Err(ClientError::Protocol(what));
+            let message = "received an acknowledgement with no frame in flight".to_owned();
+            return Err(ClientError::Protocol(message));
         };
         self.progress = true;
         let append_timestamp = ack.append_timestamp;
@@ -241,14 +241,14 @@ impl Queue {
         match ack.error() {
             ErrorCode::None => {
                 let base_offset = Some(ack.base_offset);
-                batch.completion.complete(Ok(Stored {
+                batch.completion.complete(Ok(BatchPosition {
                     base_offset,
                     append_timestamp,
                 }));
             }
             // The batch is stored, but is older than the five that the broker remembers.
             ErrorCode::DuplicateSequenceNumber if stamped => {
-                batch.completion.complete(Ok(Stored {
+                batch.completion.complete(Ok(BatchPosition {
                     base_offset: None,
                     append_timestamp,
                 }));
@@ -257,7 +257,7 @@ impl Queue {
             // fatal otherwise.
             code if stamped
                 && is_sequence_error(code)
-                && (self.options.writer.is_none() || !self.rejected.is_empty()) =>
+                && (self.options.transaction.is_none() || !self.rejected.is_empty()) =>
             {
                 self.handle_sequence_error(now, batch, code)
             }
@@ -269,7 +269,7 @@ impl Queue {
             code if code.is_retriable() => {
                 batch.rejection = Some(code);
                 match code == ErrorCode::CorruptMessage && exceeds_corruption_limit(&mut batch) {
-                    true => self.fail_batch(&batch, self.on_corrupt()),
+                    true => self.fail_batch(&batch, self.corruption_error()),
                     false => self.schedule_retry(now, batch),
                 }
             }
@@ -288,7 +288,7 @@ impl Queue {
         Ok(())
     }
 
-    fn on_corrupt(&self) -> ClientError {
+    fn corruption_error(&self) -> ClientError {
         ClientError::Broker {
             code: ErrorCode::CorruptMessage,
             message: format!(
@@ -335,12 +335,12 @@ impl Queue {
         std::mem::swap(&mut self.rejected, &mut self.waiting);
         if !std::mem::take(&mut self.progress) {
             self.not_before = Some(now + RETRY_BACKOFF);
-            let is_damage = error.code() == ErrorCode::CorruptMessage;
+            let is_corruption = error.code() == ErrorCode::CorruptMessage;
             let Some(mut batch) = self.waiting.pop_front() else {
                 return;
             };
-            if is_damage && exceeds_corruption_limit(&mut batch) {
-                self.fail_batch(&batch, self.on_corrupt());
+            if is_corruption && exceeds_corruption_limit(&mut batch) {
+                self.fail_batch(&batch, self.corruption_error());
             } else if error.is_retriable() {
                 self.waiting.push_front(batch);
             } else {

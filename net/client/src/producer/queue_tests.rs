@@ -32,7 +32,7 @@ fn options() -> QueueOptions {
         compression_level: None,
         max_in_flight: 4,
         delivery_timeout: Duration::from_secs(60),
-        writer: None,
+        transaction: None,
     }
 }
 
@@ -82,7 +82,7 @@ struct Broker {
 }
 
 impl Broker {
-    fn knows_producer(&self, frame: &Bytes) -> bool {
+    fn has_stored(&self, frame: &Bytes) -> bool {
         let value = &frame[FRAME_HEADER_LEN + BATCH_HEADER_LEN..][6..10];
         self.stored
             .contains(&u32::from_le_bytes(value.try_into().unwrap()))
@@ -167,7 +167,7 @@ impl History {
         let ack = match self.random.u32(0..10) {
             0 if faults => Ack::refused(ErrorCode::KafkaStorageError, Offset(0)),
             // A broker never rejects a batch that it has already stored.
-            1 if faults && !self.broker.knows_producer(&frame) => {
+            1 if faults && !self.broker.has_stored(&frame) => {
                 Ack::refused(ErrorCode::InvalidRecord, Offset(0))
             }
             _ => self.broker.append(&frame),
@@ -177,7 +177,7 @@ impl History {
 
     fn handle_ack(&mut self) {
         if let Some(ack) = self.acks_in_flight.pop_front() {
-            self.queue.acknowledged(self.now, &ack).unwrap();
+            self.queue.handle_ack(self.now, &ack).unwrap();
         }
     }
 
@@ -211,8 +211,8 @@ fn random_faults_cause_no_loss_duplicates_or_reordering() {
         let mut history = History::new(seed);
         let mut results = Vec::new();
         for value in 0..BATCHES {
-            let (gathering, result) = open_batch(value, history.now);
-            history.queue.accept(gathering);
+            let (batch, result) = open_batch(value, history.now);
+            history.queue.accept(batch);
             results.push(result);
             (0..history.random.u32(0..20)).for_each(|_| history.step(true));
         }
@@ -251,13 +251,13 @@ fn check(seed: u64, history: &History, results: Vec<BatchResult>) {
 #[test]
 fn a_rejected_batch_backs_off_before_retry() {
     let mut history = History::new(0);
-    let (gathering, outcome) = open_batch(0, history.now);
-    history.queue.accept(gathering);
+    let (batch, outcome) = open_batch(0, history.now);
+    history.queue.accept(batch);
     let start = history.now;
     history.send();
     history.send();
     let rejection = Ack::refused(ErrorCode::ThrottlingQuotaExceeded, Offset(0));
-    history.queue.acknowledged(start, &rejection).unwrap();
+    history.queue.handle_ack(start, &rejection).unwrap();
     assert_eq!(
         history.queue.next(start),
         Next::Wait(Some(start + RETRY_BACKOFF))
@@ -272,13 +272,13 @@ fn a_rejected_batch_backs_off_before_retry() {
 #[test]
 fn batches_for_another_broker_are_redirected_at_once() {
     let mut history = History::new(0);
-    let (gathering, outcome) = open_batch(0, history.now);
-    history.queue.accept(gathering);
+    let (batch, outcome) = open_batch(0, history.now);
+    history.queue.accept(batch);
     let now = history.now;
     history.send();
     history.send();
     let rejection = Ack::refused(ErrorCode::NotLeaderOrFollower, Offset(0));
-    history.queue.acknowledged(now, &rejection).unwrap();
+    history.queue.handle_ack(now, &rejection).unwrap();
     let error = ClientError::Protocol("the stream is left".to_owned());
     history.queue.stream_broken(now, &error);
     assert!(matches!(history.queue.next(now), Next::Send(_)));
@@ -290,7 +290,7 @@ fn an_unexpected_acknowledgement_is_an_error() {
     let mut history = History::new(0);
     let ack = Ack::appended(Offset(0), Timestamp(1), Offset(0));
     assert!(matches!(
-        history.queue.acknowledged(history.now, &ack),
+        history.queue.handle_ack(history.now, &ack),
         Err(ClientError::Protocol(_))
     ));
     assert_eq!(history.queue.next(history.now), Next::Wait(None));

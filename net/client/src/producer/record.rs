@@ -143,7 +143,7 @@ pub struct RecordMetadata {
 
 /// The position of a stored batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stored {
+pub(super) struct BatchPosition {
     pub(super) base_offset: Option<Offset>,
     pub(super) append_timestamp: Timestamp,
 }
@@ -185,7 +185,7 @@ pub(super) struct BatchResult(Arc<Mutex<BatchResultState>>);
 
 #[derive(Debug, Default)]
 struct BatchResultState {
-    result: Option<Result<Stored, ClientError>>,
+    result: Option<Result<BatchPosition, ClientError>>,
     wakers: Vec<Waker>,
 }
 
@@ -198,7 +198,7 @@ impl BatchResult {
         &self,
         slot: &mut Option<usize>,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Stored, ClientError>> {
+    ) -> Poll<Result<BatchPosition, ClientError>> {
         let mut state = self.lock();
         if let Some(result) = &state.result {
             return Poll::Ready(result.clone());
@@ -223,7 +223,7 @@ impl BatchResult {
         let _ = poll_fn(|cx| self.poll(&mut slot, cx)).await;
     }
 
-    fn complete(&self, result: Result<Stored, ClientError>) {
+    fn complete(&self, result: Result<BatchPosition, ClientError>) {
         let wakers = {
             let mut state = self.lock();
             if state.result.is_some() {
@@ -241,14 +241,14 @@ impl BatchResult {
 pub(super) struct Completion {
     result: BatchResult,
     /// The transaction that cannot commit without this batch.
-    writer: Option<Arc<TransactionState>>,
+    transaction: Option<Arc<TransactionState>>,
 }
 
 impl Completion {
-    pub(super) fn for_transaction(writer: Option<Arc<TransactionState>>) -> Self {
+    pub(super) fn for_transaction(transaction: Option<Arc<TransactionState>>) -> Self {
         Self {
             result: BatchResult::default(),
-            writer,
+            transaction,
         }
     }
 
@@ -257,12 +257,12 @@ impl Completion {
     }
 
     /// Sets the result. Only the first call takes effect.
-    pub(super) fn complete(&self, result: Result<Stored, ClientError>) {
+    pub(super) fn complete(&self, result: Result<BatchPosition, ClientError>) {
         // Fail the transaction before any waiter sees the result.
-        if let (Some(writer), Err(error), false) =
-            (&self.writer, &result, self.result.is_complete())
+        if let (Some(transaction), Err(error), false) =
+            (&self.transaction, &result, self.result.is_complete())
         {
-            writer.fail(error.clone());
+            transaction.fail(error.clone());
         }
         self.result.complete(result);
     }

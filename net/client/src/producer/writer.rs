@@ -53,7 +53,7 @@ impl TransactionState {
     }
 
     /// Marks the transaction as used. Called before anything is sent in it.
-    pub(crate) fn begin(&self) {
+    pub(crate) fn mark_used(&self) {
         self.state().is_used = true;
     }
 

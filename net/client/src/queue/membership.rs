@@ -104,7 +104,7 @@ impl Member {
             let routed: usize = routes.values().map(|logs| logs.len()).sum();
             let is_complete = routed == self.assignment.len();
             if !is_complete {
-                self.interval = self.interval.min(crate::client::SILENCE);
+                self.interval = self.interval.min(crate::client::LEADER_CHECK_INTERVAL);
             }
             if (&routes, is_complete) != (&reported.0, reported.1) {
                 reported = (routes.clone(), is_complete);
@@ -165,9 +165,9 @@ impl Member {
     }
 
     fn routes(&self) -> Routes {
-        let (directory, mut routes) = (self.client.shared().directory(), BTreeMap::new());
+        let (cache, mut routes) = (self.client.shared().metadata_cache(), BTreeMap::new());
         for log in &self.assignment {
-            if let Some(address) = directory.leader_address(*log) {
+            if let Some(address) = cache.leader_address(*log) {
                 routes
                     .entry(address.broker)
                     .or_insert_with(Vec::new)

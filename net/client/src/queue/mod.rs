@@ -236,7 +236,10 @@ impl QueueConsumer {
                     closed.await;
                 } else {
                     // A former leader may be down.
-                    shared.runtime.timeout(crate::client::SILENCE, closed).await;
+                    shared
+                        .runtime
+                        .timeout(crate::client::LEADER_CHECK_INTERVAL, closed)
+                        .await;
                 }
             }
         };

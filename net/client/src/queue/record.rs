@@ -61,7 +61,7 @@ impl QueueRecord {
 
     /// Returns whether the record's first lock may still be valid.
     pub(super) fn is_locked(&self, now: Instant) -> bool {
-        now < self.acquisition.received + self.lock_duration()
+        now < self.acquisition.received_at + self.lock_duration()
             && !self.acquisition.session.is_closed()
     }
 
@@ -110,7 +110,7 @@ pub(super) struct Acquisition {
     pub(super) broker: SocketAddr,
     pub(super) topic: Arc<str>,
     pub(super) log: LogId,
-    pub(super) received: Instant,
+    pub(super) received_at: Instant,
     pub(super) lock_duration: Duration,
 }
 
@@ -121,21 +121,23 @@ impl Acquisition {
         self: Arc<Self>,
         ranges: &[(OffsetRange, u16)],
         batches: Bytes,
-        scratch: &mut Decompressor,
+        decompressor: &mut Decompressor,
     ) -> Result<Vec<QueueRecord>, ClientError> {
-        let decoded = self.decode(ranges, batches, scratch).map_err(|error| {
-            for (range, _) in ranges {
-                self.acknowledge(*range, AcknowledgeType::Release);
-            }
-            let position = ranges
-                .first()
-                .map_or(Offset::ZERO, |(range, _)| range.start);
-            ClientError::Damaged {
-                log: self.log,
-                position,
-                reason: error.to_string(),
-            }
-        })?;
+        let decoded = self
+            .decode(ranges, batches, decompressor)
+            .map_err(|error| {
+                for (range, _) in ranges {
+                    self.acknowledge(*range, AcknowledgeType::Release);
+                }
+                let position = ranges
+                    .first()
+                    .map_or(Offset::ZERO, |(range, _)| range.start);
+                ClientError::Damaged {
+                    log: self.log,
+                    position,
+                    reason: error.to_string(),
+                }
+            })?;
         let gap = |start, end| {
             if start < end {
                 self.acknowledge(OffsetRange { start, end }, AcknowledgeType::Gap);
@@ -165,7 +167,7 @@ impl Acquisition {
         &self,
         ranges: &[(OffsetRange, u16)],
         mut batches: Bytes,
-        scratch: &mut Decompressor,
+        decompressor: &mut Decompressor,
     ) -> Result<Vec<ConsumerRecord>, BatchError> {
         let is_acquired = |offset| {
             let at = ranges.partition_point(|(range, _)| range.end <= offset);
@@ -183,7 +185,7 @@ impl Acquisition {
                     &bytes,
                     &batch,
                     is_acquired,
-                    scratch,
+                    decompressor,
                     MAX_FRAME_LEN,
                 )?);
             }

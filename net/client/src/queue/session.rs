@@ -196,11 +196,14 @@ impl Task {
         };
         let replaced = async {
             loop {
-                shared.runtime.sleep(crate::client::SILENCE).await;
+                shared
+                    .runtime
+                    .sleep(crate::client::LEADER_CHECK_INTERVAL)
+                    .await;
                 // Treat a failed lookup as an unchanged leader.
                 let _ = self.client.find_leader(log).await;
                 if shared
-                    .directory()
+                    .metadata_cache()
                     .leader_address(log)
                     .is_some_and(|it| it.broker != self.broker)
                 {
@@ -221,7 +224,7 @@ impl Task {
         mut recv: RecvStream,
         mut rest: ChunkQueue,
     ) -> Result<(), ClientError> {
-        let mut scratch = Decompressor::new();
+        let mut decompressor = Decompressor::new();
         loop {
             let mut reader = MessageReader::from(rest);
             let event = loop {
@@ -250,7 +253,7 @@ impl Task {
                     }
                     let mut records = Vec::new();
                     for partition in &partitions {
-                        match self.records(partition, lock_ms, &mut rest, &mut scratch) {
+                        match self.records(partition, lock_ms, &mut rest, &mut decompressor) {
                             Ok(decoded) => records.extend(decoded),
                             Err(error) => self.report(Event::PartitionFailed(error)),
                         }
@@ -280,7 +283,7 @@ impl Task {
         partition: &AcquiredRecords,
         lock_ms: u32,
         received: &mut ChunkQueue,
-        scratch: &mut Decompressor,
+        decompressor: &mut Decompressor,
     ) -> Result<Vec<QueueRecord>, ClientError> {
         let (shared, log) = (self.client.shared(), partition.log);
         let batches = received
@@ -288,7 +291,7 @@ impl Task {
             .unwrap_or_default()
             .concat();
         let topic: Arc<str> = shared
-            .directory()
+            .metadata_cache()
             .name(log.topic)
             .unwrap_or_default()
             .into();
@@ -302,10 +305,10 @@ impl Task {
             broker: self.link.addr(),
             topic,
             log,
-            received: shared.runtime.now(),
+            received_at: shared.runtime.now(),
             lock_duration: Duration::from_millis(lock_ms.into()),
         });
-        acquisition.records(&partition.ranges, batches.into(), scratch)
+        acquisition.records(&partition.ranges, batches.into(), decompressor)
     }
 
     fn report(&self, event: Event) {

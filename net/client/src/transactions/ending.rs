@@ -23,35 +23,35 @@ pub(super) struct EndOutcome {
 #[derive(Debug)]
 pub(super) struct PendingEnd {
     is_commit: bool,
-    ended: watch::Receiver<Option<EndOutcome>>,
+    outcome: watch::Receiver<Option<EndOutcome>>,
 }
 
 impl PendingEnd {
     /// Spawns a task that asks the coordinator to end the transaction.
-    pub(super) fn spawn(client: &Client, writer: &TransactionState, is_commit: bool) -> Self {
-        let (sender, ended) = watch::channel(None);
-        let (id, producer) = (Arc::clone(writer.id()), writer.producer());
+    pub(super) fn spawn(client: &Client, transaction: &TransactionState, is_commit: bool) -> Self {
+        let (sender, outcome) = watch::channel(None);
+        let (id, producer) = (Arc::clone(transaction.id()), transaction.producer());
         let runtime = client.shared().runtime.clone();
         let client = client.clone();
         runtime.spawn(async move {
-            let ended = end(&client, &id, producer, is_commit).await;
-            sender.send_replace(Some(ended));
+            let outcome = end(&client, &id, producer, is_commit).await;
+            sender.send_replace(Some(outcome));
         });
-        Self { is_commit, ended }
+        Self { is_commit, outcome }
     }
 
     /// Returns whether a commit was requested.
-    pub(super) fn commits(&self) -> bool {
+    pub(super) fn is_commit(&self) -> bool {
         self.is_commit
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        self.ended.borrow().is_some() || self.ended.has_changed().is_err()
+        self.outcome.borrow().is_some() || self.outcome.has_changed().is_err()
     }
 
     /// Waits for the outcome.
-    pub(super) async fn ended(&mut self) -> EndOutcome {
-        let ended = self.ended.wait_for(Option::is_some).await;
+    pub(super) async fn outcome(&mut self) -> EndOutcome {
+        let ended = self.outcome.wait_for(Option::is_some).await;
         let ended = ended.ok().and_then(|ended| ended.clone());
         // The task was dropped with the runtime.
         ended.unwrap_or(EndOutcome {
@@ -61,14 +61,14 @@ impl PendingEnd {
     }
 }
 
-async fn end(client: &Client, id: &str, producer: ProducerIdentity, commits: bool) -> EndOutcome {
+async fn end(client: &Client, id: &str, producer: ProducerIdentity, is_commit: bool) -> EndOutcome {
     let end = |commit| TransactionRequest::End {
         id: id.to_owned(),
         producer,
         commit,
     };
-    let cause = match next_producer(client, &end(commits)).await {
-        Err(error) if commits && !error.is_retriable() => error,
+    let cause = match next_producer(client, &end(is_commit)).await {
+        Err(error) if is_commit && !error.is_retriable() => error,
         next => return EndOutcome { next, cause: None },
     };
     // The transaction timed out or cannot be committed. An abort distinguishes these cases from a

@@ -38,7 +38,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum time that a pending abort delays program exit. Without the abort, readers would wait for
 /// the transaction timeout.
-const END_TIMEOUT: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Options for a transactional producer.
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ impl TransactionalOptions {
 pub struct TransactionalProducer {
     client: Client,
     options: TransactionalOptions,
-    writer: Arc<TransactionState>,
+    state: Arc<TransactionState>,
     /// One producer per topic, reused after a commit.
     producers: BTreeMap<String, Producer>,
     /// The previous transaction, until its outcome is known.
@@ -108,7 +108,7 @@ impl Client {
         let id = options.transactional_id.as_str().into();
         Ok(TransactionalProducer {
             client: self.clone(),
-            writer: Arc::new(TransactionState::new(id, producer)),
+            state: Arc::new(TransactionState::new(id, producer)),
             options,
             producers: BTreeMap::new(),
             pending_end: None,
@@ -137,8 +137,8 @@ impl TransactionalProducer {
             let producers = std::mem::take(&mut self.producers);
             producers.into_values().for_each(Producer::abandon);
         }
-        if self.writer.is_used() {
-            self.pending_end = Some(PendingEnd::spawn(&self.client, &self.writer, commit));
+        if self.state.is_used() {
+            self.pending_end = Some(PendingEnd::spawn(&self.client, &self.state, commit));
         } else if !commit {
             self.renew();
         }
@@ -146,12 +146,12 @@ impl TransactionalProducer {
 
     /// Waits until the previous transaction has ended.
     async fn ended(&mut self) -> Result<(), TransactionError> {
-        if let Some(ending) = &mut self.pending_end {
-            let ended = ending.ended().await;
-            let is_committed = ending.commits() && ended.cause.is_none();
+        if let Some(pending_end) = &mut self.pending_end {
+            let ended = pending_end.outcome().await;
+            let is_committed = pending_end.is_commit() && ended.cause.is_none();
             self.pending_end = None;
             match ended.next {
-                Ok(next) => self.writer.reset(next),
+                Ok(next) => self.state.reset(next),
                 Err(error) => self.fatal_error = Some(error),
             }
             if !is_committed {
@@ -169,11 +169,11 @@ impl TransactionalProducer {
         }
     }
 
-    /// Replaces the writer, so that late failures from abandoned producers do not affect the next
+    /// Replaces the state, so that late failures from abandoned producers do not affect the next
     /// transaction.
     fn renew(&mut self) {
-        let (id, producer) = (Arc::clone(self.writer.id()), self.writer.producer());
-        self.writer = Arc::new(TransactionState::new(id, producer));
+        let (id, producer) = (Arc::clone(self.state.id()), self.state.producer());
+        self.state = Arc::new(TransactionState::new(id, producer));
     }
 
     async fn producer_of(&mut self, topic: &str) -> Result<&Producer, ClientError> {
@@ -184,8 +184,8 @@ impl TransactionalProducer {
                 idempotent: true,
                 ..self.options.records.clone()
             };
-            let (client, writer) = (self.client.clone(), Arc::clone(&self.writer));
-            let producer = Producer::open_in_transactions(client, options, writer).await?;
+            let (client, state) = (self.client.clone(), Arc::clone(&self.state));
+            let producer = Producer::open_in_transactions(client, options, state).await?;
             self.producers.insert(topic.to_owned(), producer);
         }
         Ok(&self.producers[topic])
@@ -194,8 +194,8 @@ impl TransactionalProducer {
 
 impl Drop for TransactionalProducer {
     fn drop(&mut self) {
-        if let Some(ending) = &self.pending_end {
-            block_until(END_TIMEOUT, || ending.is_finished());
+        if let Some(pending_end) = &self.pending_end {
+            block_until(EXIT_TIMEOUT, || pending_end.is_finished());
         }
     }
 }
@@ -220,9 +220,9 @@ impl Transaction<'_> {
         topic: &str,
         record: ProducerRecord,
     ) -> Result<Delivery, ClientError> {
-        let writer = Arc::clone(&self.producer.writer);
+        let state = Arc::clone(&self.producer.state);
         let producer = self.producer.producer_of(topic).await?;
-        writer.begin();
+        state.mark_used();
         producer.send(record).await
     }
 
@@ -233,7 +233,7 @@ impl Transaction<'_> {
     /// [`ClientError::Options`] unless the member uses [`crate::CommitMode::Manual`]. After any
     /// other error, such as a reassignment of the partitions, the transaction can only be aborted.
     pub async fn commit_offsets(&mut self, member: &mut GroupConsumer) -> Result<(), ClientError> {
-        member.commit_in_transaction(&self.producer.writer).await
+        member.commit_in_transaction(&self.producer.state).await
     }
 
     /// Commits offsets for a group that has no members using the broker-driven protocol. Each is
@@ -246,8 +246,8 @@ impl Transaction<'_> {
         group: &str,
         offsets: Vec<CommitOffset>,
     ) -> Result<(), ClientError> {
-        let (client, writer) = (&self.producer.client, &self.producer.writer);
-        crate::group::commit_as_non_member(client, group, offsets, writer).await
+        let (client, state) = (&self.producer.client, &self.producer.state);
+        crate::group::commit_as_non_member(client, group, offsets, state).await
     }
 
     /// Waits until all records are stored, then commits them together with the offsets. If any of
@@ -259,7 +259,7 @@ impl Transaction<'_> {
         for producer in self.producer.producers.values() {
             producer.flush().await;
         }
-        let failure = self.producer.writer.failure();
+        let failure = self.producer.state.failure();
         self.is_ending = true;
         self.producer.end(failure.is_none());
         self.producer.ended().await?;

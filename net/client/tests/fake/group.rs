@@ -149,7 +149,7 @@ fn partition_ids(owned: &OwnedPartitions) -> Vec<u32> {
 }
 
 fn assignment(epoch: i32, partitions: Option<BTreeSet<u32>>) -> GroupResponse {
-    let of_topic = |partitions: BTreeSet<u32>| {
+    let assigned = |partitions: BTreeSet<u32>| {
         vec![AssignedPartitions {
             id: log(0).topic,
             topic: TOPIC.to_owned(),
@@ -159,6 +159,6 @@ fn assignment(epoch: i32, partitions: Option<BTreeSet<u32>>) -> GroupResponse {
     GroupResponse::Heartbeat(GroupAssignment {
         epoch,
         heartbeat_interval_ms: HEARTBEAT_INTERVAL_MS,
-        partitions: partitions.map(of_topic),
+        partitions: partitions.map(assigned),
     })
 }

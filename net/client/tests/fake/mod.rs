@@ -103,10 +103,10 @@ impl FakeBroker {
     pub(crate) fn start_with(
         address: SocketAddr,
         partitions: u32,
-        shown: &rcgen::Certificate,
+        server_certificate: &rcgen::Certificate,
         key: &rcgen::KeyPair,
     ) -> Self {
-        let certificate = shown.der().clone();
+        let certificate = server_certificate.der().clone();
         let fingerprint = certificate_fingerprint(&certificate);
         let private_key = rustls_pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
         let mut tls = rustls::ServerConfig::builder_with_provider(Arc::new(
@@ -128,23 +128,23 @@ impl FakeBroker {
         let broker = Self {
             address: endpoint.local_addr().unwrap(),
             fingerprint,
-            pem: shown.pem(),
-            certificate: shown.der().to_vec(),
+            pem: server_certificate.pem(),
+            certificate: server_certificate.der().to_vec(),
             state: Arc::new(Mutex::new(state)),
             changed: Arc::new(Notify::new()),
             endpoint,
         };
-        let serving = Server {
+        let server = Server {
             state: Arc::clone(&broker.state),
             changed: Arc::clone(&broker.changed),
         };
         let endpoint = broker.endpoint.clone();
         tokio::spawn(async move {
             while let Some(incoming) = endpoint.accept().await {
-                let serving = serving.clone();
+                let server = server.clone();
                 tokio::spawn(async move {
                     if let Ok(connection) = incoming.await {
-                        serving.connection(connection).await;
+                        server.connection(connection).await;
                     }
                 });
             }
@@ -176,8 +176,8 @@ impl FakeBroker {
         let mut values = Vec::new();
         for frame in state.logs.get(&partition).into_iter().flatten() {
             let frame = millrace_model::Frame::check_stored(frame, log.checksum_seed()).unwrap();
-            let mut scratch = millrace_model::Decompressor::new();
-            for record in frame.batch().records(&mut scratch, 1 << 24).unwrap() {
+            let mut decompressor = millrace_model::Decompressor::new();
+            for record in frame.batch().records(&mut decompressor, 1 << 24).unwrap() {
                 let value = record.unwrap().value.unwrap().to_vec();
                 values.push(String::from_utf8(value).unwrap());
             }
@@ -202,8 +202,8 @@ struct Server {
 impl Server {
     async fn connection(self, connection: Connection) {
         while let Ok((send, recv)) = connection.accept_bi().await {
-            let (serving, connection) = (self.clone(), connection.clone());
-            tokio::spawn(async move { serving.stream(connection, send, recv).await });
+            let (server, connection) = (self.clone(), connection.clone());
+            tokio::spawn(async move { server.stream(connection, send, recv).await });
         }
     }
 

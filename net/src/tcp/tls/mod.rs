@@ -35,7 +35,7 @@ use super::buffer_pool::BufferPool;
 use super::connection::ReadBuffer;
 use super::rope::Rope;
 use super::socket::TcpSocket;
-use crate::tls::{ServerNameCell, TcpIdentity, is_brokers};
+use crate::tls::{ServerNameCell, TcpIdentity, is_broker_certificate};
 
 /// Bytes read from the socket at a time.
 const READ_LEN: usize = 64 << 10;
@@ -104,7 +104,7 @@ impl TlsLayer {
     /// Returns the client's verified certificate. Broker certificates are excluded.
     pub(super) fn client_certificate(&self) -> Option<&[u8]> {
         let certificate = self.client_certificate.as_ref()?;
-        (!is_brokers(certificate)).then_some(certificate.as_ref())
+        (!is_broker_certificate(certificate)).then_some(certificate.as_ref())
     }
 
     /// Returns the server name (SNI) that the client requested.
@@ -179,7 +179,7 @@ impl TlsLayer {
         let _ = self.flush(socket);
     }
 
-    /// Returns the number of bytes put into the rooms. Unless they are full, no complete record
+    /// Returns the number of bytes put into the buffers. Unless they are full, no complete record
     /// stays buffered, so the caller can wait for the socket.
     fn fill<const N: usize>(
         &mut self,
@@ -257,7 +257,7 @@ impl TlsLayer {
             self.incoming.reserve(WIRE_LEN);
         }
         let buffer = ReadBuffer {
-            of: &mut self.incoming,
+            bytes: &mut self.incoming,
             len: READ_LEN,
         };
         let capacity = buffer.spare_len();

@@ -103,7 +103,10 @@ impl Store {
 
 impl StoredKey {
     /// Returns the key, decrypting it if necessary. A missing password counts as an empty one.
-    pub(super) fn open(self, password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
+    pub(super) fn decrypt(
+        self,
+        password: Option<&str>,
+    ) -> Result<PrivateKeyDer<'static>, StoreError> {
         match self {
             Self::Plain(key) => Ok(key),
             Self::Encrypted(der) => {

@@ -11,7 +11,7 @@ use super::*;
 use crate::tls::ClientAuth;
 use crate::tls::clients::ClientVerifier;
 
-type Issued = CertifiedIssuer<'static, KeyPair>;
+type IssuedCertificate = CertifiedIssuer<'static, KeyPair>;
 type Change = fn(&mut CertificateParams);
 
 const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -33,7 +33,7 @@ fn verify_files(trusted: &str, chain: &[&str]) -> Result<(), rustls::Error> {
     verify_at(seconds(4_102_444_800), &certificate(trusted), &chain)
 }
 
-fn verify(trusted: &Issued, chain: &[&Issued]) -> Result<(), rustls::Error> {
+fn verify(trusted: &IssuedCertificate, chain: &[&IssuedCertificate]) -> Result<(), rustls::Error> {
     let chain: Vec<_> = chain.iter().map(|it| it.der().clone()).collect();
     verify_at(UnixTime::now(), trusted.der(), &chain)
 }
@@ -42,7 +42,7 @@ fn seconds(since_epoch: u64) -> UnixTime {
     UnixTime::since_unix_epoch(std::time::Duration::from_secs(since_epoch))
 }
 
-fn issue(name: &str, issuer: Option<&Issued>, change: Change) -> Issued {
+fn issue(name: &str, issuer: Option<&IssuedCertificate>, change: Change) -> IssuedCertificate {
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     change(&mut params);
@@ -53,7 +53,7 @@ fn issue(name: &str, issuer: Option<&Issued>, change: Change) -> Issued {
     }
 }
 
-fn ca(name: &str, issuer: Option<&Issued>) -> Issued {
+fn ca(name: &str, issuer: Option<&IssuedCertificate>) -> IssuedCertificate {
     issue(name, issuer, |params| params.is_ca = CA)
 }
 

@@ -240,14 +240,14 @@ fn only_the_listed_suites_are_served() {
 fn suites_that_no_client_could_use_are_rejected() {
     let misspelled = with_suites(&["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA256"]);
     assert_error_contains(misspelled.check(), &["`TLS_AES_256_GCM_SHA256` is not"]);
-    let of_another_version = TlsOptions {
+    let wrong_version = TlsOptions {
         versions: vec![TlsVersion::V1_2],
         ..with_suites(&["TLS_AES_128_GCM_SHA256"])
     };
     for options in [
         with_suites(&["TLS_RSA_WITH_AES_128_CBC_SHA"]),
         with_suites(&["TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"]),
-        of_another_version,
+        wrong_version,
     ] {
         assert_error_contains(load(&options), &["ssl.cipher.suites: no listed suite"]);
     }
@@ -263,13 +263,13 @@ fn a_listener_follows_the_brokers_certificate_unless_it_has_its_own() {
     };
     let following = TcpIdentity::load(&TlsOptions::default(), &broker_identity).unwrap();
     let separate = TcpIdentity::load(&separate, &broker_identity).unwrap();
-    broker_identity.exchange(&load_identity("v1"));
+    broker_identity.replace(&load_identity("v1"));
     assert_eq!(following.fingerprint(), load_identity("v1").fingerprint());
     assert_eq!(separate.fingerprint(), load_identity("p521").fingerprint());
-    let end = |name| crate::tls::certificate_expiries(&material(name)).unwrap()[0];
-    assert_eq!(following.ends().authority, None);
-    assert_eq!(separate.ends().certificate, end("p521.pem"));
-    assert_eq!(separate.ends().authority, Some(end("ca.pem")));
+    let expiry = |name| crate::tls::certificate_expiries(&material(name)).unwrap()[0];
+    assert_eq!(following.expiry().ca, None);
+    assert_eq!(separate.expiry().certificate, expiry("p521.pem"));
+    assert_eq!(separate.expiry().ca, Some(expiry("ca.pem")));
 }
 
 #[test]

@@ -216,7 +216,7 @@ fn damaged_files_cause_no_panic() {
                 let _ = Certificate::parse(&der).map(|it| it.end_entity(None));
             }
             for entry in store.keys {
-                if let Ok(key) = entry.key.open(Some(STORE_PASSWORD)) {
+                if let Ok(key) = entry.key.decrypt(Some(STORE_PASSWORD)) {
                     let _ = Credentials::new(entry.chain, Path::new(name), &key, Path::new(name));
                 }
             }

@@ -283,7 +283,7 @@ pub(crate) fn encoded() -> Vec<(String, Vec<u8>)> {
         on_owning_shard: false,
     };
     samples.push(("consume_opened".into(), encode(kinds[1], &opened).unwrap()));
-    samples.extend(replica::opens());
+    samples.extend(replica::opening_messages());
     samples.push(("quorum_open".into(), replica::quorum_open(None)));
     let founded = replica::quorum_open(Some([0xf0; 32]));
     samples.push(("quorum_open.founded".into(), founded));

@@ -18,7 +18,7 @@ fn position() -> ReplicaPosition {
     }
 }
 
-pub(super) fn opens() -> Vec<(String, Bytes)> {
+pub(super) fn opening_messages() -> Vec<(String, Bytes)> {
     let subscription = Subscription {
         log: log(),
         session: 9,

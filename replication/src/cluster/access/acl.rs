@@ -324,8 +324,8 @@ impl AclFilter {
     }
 }
 
-fn matches_optional(declared: Option<&str>, actual: &str) -> bool {
-    declared.is_none_or(|declared| declared == actual)
+fn matches_optional(expected: Option<&str>, actual: &str) -> bool {
+    expected.is_none_or(|expected| expected == actual)
 }
 
 #[cfg(test)]
@@ -393,11 +393,11 @@ mod tests {
             assert_eq!(exact.single_match().as_ref(), Some(rule));
             assert_eq!(rules.iter().filter(|acl| exact.matches(acl)).count(), 1);
         }
-        let of_all = AclFilter {
+        let all_operation_filter = AclFilter {
             operation: Some(Operation::All),
             ..AclFilter::ALL
         };
-        assert!(!of_all.matches(&rules[0]));
+        assert!(!all_operation_filter.matches(&rules[0]));
     }
 
     #[test]

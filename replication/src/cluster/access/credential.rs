@@ -79,8 +79,8 @@ impl ScramMechanism {
 
     /// Returns the mechanism with this code.
     #[must_use]
-    pub const fn from_code(number: i8) -> Option<Self> {
-        match number {
+    pub const fn from_code(code: i8) -> Option<Self> {
+        match code {
             1 => Some(Self::Sha256),
             2 => Some(Self::Sha512),
             _ => None,

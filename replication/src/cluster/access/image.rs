@@ -95,7 +95,7 @@ impl Access {
     }
 
     /// Passes each part of the state to `bytes` in a fixed order, for a fingerprint.
-    pub(in crate::cluster) fn print(&self, mut bytes: impl FnMut(&[u8])) {
+    pub(in crate::cluster) fn write_fingerprint(&self, mut bytes: impl FnMut(&[u8])) {
         for acl in &*self.acls {
             let kinds = [
                 acl.resource.number(),

@@ -108,15 +108,18 @@ impl Cluster {
     ) -> Result<Applied, Rejection> {
         add.iter().try_for_each(Acl::check)?;
         check_wide_filters(remove)?;
-        let present = &self.access.acls;
-        let matched: Vec<Vec<&Arc<Acl>>> = remove.iter().map(|it| self.access.found(it)).collect();
+        let current = &self.access.acls;
+        let matched: Vec<Vec<&Arc<Acl>>> = remove
+            .iter()
+            .map(|it| self.access.matching_acls(it))
+            .collect();
         check_len(&matched)?;
-        let mut next = BTreeSet::clone(present);
+        let mut next = BTreeSet::clone(current);
         for acl in matched.iter().flatten() {
             next.remove(*acl);
         }
         next.extend(add.iter().cloned().map(Arc::new));
-        if next.len() > MAX_ACLS.max(present.len()) {
+        if next.len() > MAX_ACLS.max(current.len()) {
             return reject(
                 ErrorCode::PolicyViolation,
                 format!("a cluster may have at most {MAX_ACLS} ACLs"),
@@ -127,7 +130,7 @@ impl Cluster {
             true => CommandResult::Done,
             false => CommandResult::AclsRemoved(matched.iter().map(to_owned).collect()),
         };
-        if next == **present {
+        if next == **current {
             let changes = Vec::new();
             return Ok(Applied { response, changes });
         }
@@ -146,8 +149,8 @@ impl Cluster {
         changes: &[CredentialChange],
     ) -> Result<Applied, Rejection> {
         credential::check_user(name)?;
-        let present = self.access.credentials(name);
-        let mut next: BTreeMap<ScramMechanism, ScramCredential> = present
+        let current = self.access.credentials(name);
+        let mut next: BTreeMap<ScramMechanism, ScramCredential> = current
             .iter()
             .map(|entry| (entry.mechanism, entry.credential.clone()))
             .collect();
@@ -177,10 +180,10 @@ impl Cluster {
                 credential,
             })
             .collect();
-        if *next == *present {
+        if *next == *current {
             return Ok(Applied::done(Vec::new()));
         }
-        if present.is_empty() && self.access.users.len() >= MAX_USERS {
+        if current.is_empty() && self.access.users.len() >= MAX_USERS {
             return reject(
                 ErrorCode::PolicyViolation,
                 format!("a cluster may have at most {MAX_USERS} users with passwords"),
@@ -204,8 +207,8 @@ impl Cluster {
         changes: &[QuotaChange],
     ) -> Result<Applied, Rejection> {
         entity.check()?;
-        let present = self.access.quotas.get(entity);
-        let mut next: BTreeMap<String, QuotaAmount> = present
+        let current = self.access.quotas.get(entity);
+        let mut next: BTreeMap<String, QuotaAmount> = current
             .into_iter()
             .flatten()
             .map(|value| (value.key.clone(), value.amount))
@@ -221,10 +224,10 @@ impl Cluster {
             .map(|(key, amount)| QuotaValue { key, amount })
             .collect();
         quota::check_values(&next)?;
-        if next.as_slice() == present.map_or(&[][..], Vec::as_slice) {
+        if next.as_slice() == current.map_or(&[][..], Vec::as_slice) {
             return Ok(Applied::done(Vec::new()));
         }
-        if present.is_none() && self.access.quotas.len() >= MAX_QUOTA_ENTITIES {
+        if current.is_none() && self.access.quotas.len() >= MAX_QUOTA_ENTITIES {
             return reject(
                 ErrorCode::PolicyViolation,
                 format!(
@@ -261,7 +264,7 @@ impl Access {
             .map_or(&[], |credentials| &**credentials)
     }
 
-    fn found(&self, filter: &AclFilter) -> Vec<&Arc<Acl>> {
+    fn matching_acls(&self, filter: &AclFilter) -> Vec<&Arc<Acl>> {
         match filter.single_match() {
             Some(acl) => self.acls.get(&acl).into_iter().collect(),
             None => self.acls.iter().filter(|acl| filter.matches(acl)).collect(),
@@ -272,11 +275,11 @@ impl Access {
 /// Returns the keys whose values differ or that are in only one of the maps.
 fn differences<'a, K: Ord, V: PartialEq>(
     before: &'a Arc<BTreeMap<K, V>>,
-    other: &'a Arc<BTreeMap<K, V>>,
+    after: &'a Arc<BTreeMap<K, V>>,
 ) -> impl Iterator<Item = &'a K> {
-    let is_same = Arc::ptr_eq(before, other);
-    let removed = before.keys().filter(|key| !other.contains_key(key));
-    let changed = other
+    let is_same = Arc::ptr_eq(before, after);
+    let removed = before.keys().filter(|key| !after.contains_key(key));
+    let changed = after
         .iter()
         .filter(|(key, value)| before.get(key) != Some(value));
     let keys = removed.chain(changed.map(|(key, _)| key));

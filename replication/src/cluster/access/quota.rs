@@ -102,15 +102,15 @@ impl fmt::Debug for QuotaAmount {
 impl QuotaEntity {
     /// Rejects an entity with an invalid name.
     pub(super) fn check(&self) -> Result<(), Rejection> {
-        let is_legal = |name: &EntityName| match name {
+        let is_valid = |name: &EntityName| match name {
             EntityName::Default => true,
             EntityName::Named(name) => (1..=MAX_NAME_LEN).contains(&name.len()),
         };
-        let is_legal = match self {
-            Self::User(name) | Self::Client(name) | Self::Ip(name) => is_legal(name),
-            Self::UserClient { user, client } => is_legal(user) && is_legal(client),
+        let is_valid = match self {
+            Self::User(name) | Self::Client(name) | Self::Ip(name) => is_valid(name),
+            Self::UserClient { user, client } => is_valid(user) && is_valid(client),
         };
-        match is_legal {
+        match is_valid {
             true => Ok(()),
             false => reject(
                 ErrorCode::InvalidRequest,
@@ -123,11 +123,11 @@ impl QuotaEntity {
 /// Checks that the quotas are sorted by key, unique and have valid amounts.
 pub(super) fn check_values(values: &[QuotaValue]) -> Result<(), Rejection> {
     let is_sorted = values.is_sorted_by(|previous, next| previous.key < next.key);
-    let is_legal = |value: &QuotaValue| {
+    let is_valid = |value: &QuotaValue| {
         let has_valid_key = (1..=MAX_NAME_LEN).contains(&value.key.len());
         has_valid_key && QuotaAmount::new(value.amount.get()).is_some()
     };
-    match is_sorted && values.len() <= MAX_OVERRIDES && values.iter().all(is_legal) {
+    match is_sorted && values.len() <= MAX_OVERRIDES && values.iter().all(is_valid) {
         true => Ok(()),
         false => reject(
             ErrorCode::InvalidRequest,

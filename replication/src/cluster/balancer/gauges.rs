@@ -102,7 +102,7 @@ impl Gauges {
                 };
                 for node in placement.replicas.iter().take(count) {
                     let index = gauges.index(metric, *node, placement);
-                    gauges.entries[index].rate += rate.of(metric);
+                    gauges.entries[index].rate += rate.for_metric(metric);
                 }
             }
         }
@@ -133,7 +133,7 @@ impl Gauges {
     }
 
     /// Returns a broker's gauge of `Clients` or `Writes`.
-    pub(super) fn of_broker(&self, metric: Metric, node: usize) -> &Gauge {
+    pub(super) fn broker_gauge(&self, metric: Metric, node: usize) -> &Gauge {
         &self.entries[self.first[node] + metric as usize]
     }
 
@@ -154,8 +154,9 @@ impl Gauges {
 
     /// Returns whether a partition has noticeable traffic on a busy preferred leader.
     pub(super) fn is_busy(&self, placement: &Placement<'_>) -> bool {
-        let gauge = self.of_broker(Metric::Clients, placement.replicas[0]);
-        gauge.rate > MIN_SHARE && placement.rate.of(Metric::Clients) > gauge.share * NEGLIGIBLE
+        let gauge = self.broker_gauge(Metric::Clients, placement.replicas[0]);
+        gauge.rate > MIN_SHARE
+            && placement.rate.for_metric(Metric::Clients) > gauge.share * NEGLIGIBLE
     }
 
     pub(super) fn index(&self, metric: Metric, node: usize, placement: &Placement<'_>) -> usize {
@@ -180,7 +181,7 @@ impl Gauges {
         let rate = if from == to {
             0.0
         } else {
-            placement.rate.of(metric)
+            placement.rate.for_metric(metric)
         };
         [
             (self.index(metric, from, placement), -rate),

@@ -96,7 +96,7 @@ impl Balancer {
         }
         self.measure(&sample);
         let cluster = &sample.cluster;
-        let mut layout = Layout::new(&sample, |log| self.average.of(log));
+        let mut layout = Layout::new(&sample, |log| self.average.for_log(log));
         let mut plan = Plan {
             brokers: (0..layout.nodes.len())
                 .map(|it| broker_load(&layout, it))
@@ -122,7 +122,7 @@ impl Balancer {
         let full = layout.nodes.iter().filter(|it| it.lacks_space.get());
         plan.blockers
             .extend(full.map(|it| Blocker::NoSpace(it.broker.id)));
-        sort::by_key(&mut plan.moves, Move::copies);
+        sort::by_key(&mut plan.moves, Move::adds_replica);
         self.previous = Some(sample);
         plan
     }
@@ -176,7 +176,7 @@ impl Balancer {
     fn sustained_overloads(&mut self, layout: &Layout<'_>, plan: &mut Plan) -> Overloads {
         let sample = layout.sample;
         let recent = Gauges::new(&layout.nodes, &layout.placements, |it| {
-            self.recent.of(it.log)
+            self.recent.for_log(it.log)
         });
         self.damping.observe(
             sample.at,
@@ -227,7 +227,7 @@ impl Balancer {
                 .extend(
                     moves
                         .iter()
-                        .filter(|it| it.copies())
+                        .filter(|it| it.adds_replica())
                         .map(|it| match it.reason {
                             Reason::ReplicaSpread => Scope::Cluster,
                             _ => Scope::Topic(it.log.topic),
@@ -314,7 +314,7 @@ fn broker_load(layout: &Layout<'_>, index: usize) -> BrokerLoad {
         leaders: node.leaders.len(),
         disk_usage: (capacity > 0.0)
             .then(|| directories().map(|it| it.used as f64).sum::<f64>() / capacity),
-        client_rate: layout.gauges.of_broker(Metric::Clients, index).rate,
-        write_rate: layout.gauges.of_broker(Metric::Writes, index).rate,
+        client_rate: layout.gauges.broker_gauge(Metric::Clients, index).rate,
+        write_rate: layout.gauges.broker_gauge(Metric::Writes, index).rate,
     }
 }

@@ -127,7 +127,7 @@ impl Move {
 
     /// Returns whether the move adds a replica.
     #[must_use]
-    pub fn copies(&self) -> bool {
+    pub fn adds_replica(&self) -> bool {
         self.added().next().is_some()
     }
 

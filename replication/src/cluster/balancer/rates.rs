@@ -19,7 +19,7 @@ pub(super) struct Rate {
 pub(super) struct Rates(BTreeMap<LogId, Rate>);
 
 impl Rate {
-    pub(super) fn of(self, metric: Metric) -> f64 {
+    pub(super) fn for_metric(self, metric: Metric) -> f64 {
         match metric {
             Metric::Writes => self.produced,
             Metric::Clients | Metric::Shard => self.produced + self.consumed,
@@ -67,7 +67,7 @@ impl Rates {
         self.0.retain(|log, rate| {
             rate.produced *= 1.0 - weight;
             rate.consumed *= 1.0 - weight;
-            rate.of(Metric::Clients) >= 1.0 || latest.0.contains_key(log)
+            rate.for_metric(Metric::Clients) >= 1.0 || latest.0.contains_key(log)
         });
         for (log, latest) in &latest.0 {
             let rate = self.0.entry(*log).or_default();
@@ -76,7 +76,7 @@ impl Rates {
         }
     }
 
-    pub(super) fn of(&self, log: LogId) -> Rate {
+    pub(super) fn for_log(&self, log: LogId) -> Rate {
         self.0.get(&log).copied().unwrap_or_default()
     }
 }

@@ -129,7 +129,7 @@ impl Layout<'_> {
         };
         let is_automatic = cluster.broker(*source).is_some_and(|it| it.cordoned)
             || self.sample.settings.replicas && !cluster.is_pinned(log.topic);
-        let is_short = |node: &Node<'_>| {
+        let lacks_space = |node: &Node<'_>| {
             let report = node.report?;
             let replica = report.replica(log)?;
             let directory = report
@@ -146,7 +146,10 @@ impl Layout<'_> {
             Some(remaining > directory.headroom(CANCEL_LIMIT))
         };
         let is_full = cluster.disk_fault(*target) == Some(DiskFault::Full)
-            || self.node(*target).and_then(|it| is_short(&self.nodes[it])) == Some(true);
+            || self
+                .node(*target)
+                .and_then(|it| lacks_space(&self.nodes[it]))
+                == Some(true);
         let has_records = partition.in_sync.contains(target) || partition.eligible.contains(target);
         is_automatic && is_full && !has_records && partition.leader.is_some()
     }

@@ -87,12 +87,12 @@ impl LoadReport {
     /// Returns the bytes that fit below `limit` in whichever directory the broker chooses. It avoids
     /// those above [`CANCEL_LIMIT`] while it has others.
     pub(super) fn headroom(&self, limit: f64) -> f64 {
-        let is_chosen = |it: &DirectoryLoad| it.headroom(CANCEL_LIMIT) >= 0.0;
-        let has_choice = self.directories.iter().any(is_chosen);
+        let is_candidate = |it: &DirectoryLoad| it.headroom(CANCEL_LIMIT) >= 0.0;
+        let has_choice = self.directories.iter().any(is_candidate);
         let candidates = self
             .directories
             .iter()
-            .filter(|it| is_chosen(it) || !has_choice);
+            .filter(|it| is_candidate(it) || !has_choice);
         candidates
             .map(|it| it.headroom(limit))
             .fold(f64::INFINITY, f64::min)

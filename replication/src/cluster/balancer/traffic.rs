@@ -131,7 +131,8 @@ impl Layout<'_> {
         let mut moves: Vec<_> = self.leader_moves(gauge.node).filter(is_on_source).collect();
         self.best_step(source, moves.iter().map(|it| [*it]))
             .or_else(|| {
-                let rate = |it: &Change| self.placements[it.placement].rate.of(gauge.metric);
+                let rate =
+                    |it: &Change| self.placements[it.placement].rate.for_metric(gauge.metric);
                 sort::by(&mut moves, |a, b| rate(b).total_cmp(&rate(a)));
                 let first_moves = moves.iter().take(FIRST_MOVES);
                 self.best_step(
@@ -151,7 +152,7 @@ impl Layout<'_> {
             .iter()
             .map(|index| (*index, &self.placements[*index]));
         leaderships
-            .filter(|(_, it)| it.is_movable && it.rate.of(Metric::Clients) > 0.0)
+            .filter(|(_, it)| it.is_movable && it.rate.for_metric(Metric::Clients) > 0.0)
             .flat_map(|(placement, it)| {
                 it.replicas[1..].iter().map(move |&leader| Change {
                     placement,
@@ -167,23 +168,23 @@ impl Layout<'_> {
             self.gauges.entries[source].metric,
             self.gauges.entries[source].node,
         );
-        let rate = |index: usize| self.placements[index].rate.of(metric);
-        let pays_for = |busy: usize, copied: usize| {
+        let rate = |index: usize| self.placements[index].rate.for_metric(metric);
+        let is_worth_copying = |busy: usize, copied: usize| {
             (self.placements[copied].bytes as f64)
                 < rate(busy) * duration_ms as f64 / 1000.0 * PAYBACK
         };
-        let held = match metric {
+        let hosted = match metric {
             Metric::Writes => &self.nodes[from].replicas,
             Metric::Clients | Metric::Shard => &self.nodes[from].leaders,
         };
         // Nearly idle partitions are not worth a copy.
-        let min_rate = self.gauges.entries[source].rate / held.len() as f64 * MIN_COPY_RATE;
-        let candidates: Vec<usize> = held
+        let min_rate = self.gauges.entries[source].rate / hosted.len() as f64 * MIN_COPY_RATE;
+        let candidates: Vec<usize> = hosted
             .iter()
             .copied()
-            .filter(|it| pays_for(*it, *it) && rate(*it) >= min_rate)
+            .filter(|it| is_worth_copying(*it, *it) && rate(*it) >= min_rate)
             .collect();
-        let targets = self.targets(|it| self.gauges.of_broker(metric, it).load());
+        let targets = self.targets(|it| self.gauges.broker_gauge(metric, it).load());
         targets
             .into_iter()
             .take_while(|_| self.has_budget())
@@ -210,7 +211,9 @@ impl Layout<'_> {
                     let topic = self.topics[self.placements[busy].topic].clone();
                     let others = self.nodes[to].replicas.range(topic).copied();
                     let others = others.filter(|it| {
-                        self.can_copy(*it, reverse) && rate(*it) < rate(busy) && pays_for(busy, *it)
+                        self.can_copy(*it, reverse)
+                            && rate(*it) < rate(busy)
+                            && is_worth_copying(busy, *it)
                     });
                     for second in others
                         .take(FIRST_MOVES)
@@ -237,7 +240,7 @@ impl Layout<'_> {
         let margin: f64 = 0.03 + 0.2 * (load - 1.0);
         let scored = steps.filter_map(|step| {
             // Two similar partitions could otherwise trade places whenever their rates cross.
-            let first = self.placements[step[0].placement].rate.of(metric)
+            let first = self.placements[step[0].placement].rate.for_metric(metric)
                 / self.gauges.entries[source].share;
             let min_relief = first.min(margin) / 2.0;
             let effect = self.effect(metric, &step, Some(source));

@@ -72,10 +72,10 @@ impl Leader {
             true => self.high_watermark,
             false => self.high_watermark.max(self.epoch_start),
         };
-        let is_short = committed.len() < self.departures().floor();
+        let is_below_floor = committed.len() < self.departures().floor();
         let joining = self.members.iter().filter(|(replica, member)| {
-            let is_welcome = is_short || !member.has_fault();
-            is_welcome && !committed.contains(replica) && member.may_join(min)
+            let is_allowed = is_below_floor || !member.has_fault();
+            is_allowed && !committed.contains(replica) && member.may_join(min)
         });
         let joining = joining.map(|(replica, _)| *replica).collect();
         Expansion::new(self.in_sync.partition_epoch(), joining)
@@ -117,7 +117,7 @@ impl Leader {
     }
 
     /// Counts packet loss as a fault from when it delays producers until it has ended.
-    pub(super) fn lossy_link(&mut self, now: Timestamp, follower: BrokerId) {
+    pub(super) fn on_lossy_link(&mut self, now: Timestamp, follower: BrokerId) {
         let is_in_sync = self.in_sync.committed().contains(&follower);
         let Some(member) = self.members.get_mut(&follower) else {
             return;

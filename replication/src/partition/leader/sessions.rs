@@ -67,7 +67,7 @@ impl Leader {
     ) -> Result<(), LeaderMessage> {
         let is_restart = self.restart == Some((from, session))
             && self.in_sync.maximal().all(|replica| replica != from);
-        let agreement = match is_restart || self.may_lack_tombstones(from, position) {
+        let verification = match is_restart || self.may_lack_tombstones(from, position) {
             true => Err(LeaderMessage::OutOfRange {
                 log_start: self.log.ends().stored,
             }),
@@ -80,14 +80,14 @@ impl Leader {
         if member.has_seen(session) {
             return Ok(());
         }
-        match agreement {
+        match verification {
             Ok(()) => {
-                member.subscribed(session, position.end);
-                member.reported(leader_end, now);
+                member.record_subscription(session, position.end);
+                member.record_report(leader_end, now);
             }
-            Err(_) => member.diverged(session, now),
+            Err(_) => member.record_divergence(session, now),
         }
-        agreement
+        verification
     }
 
     /// Returns whether a follower may hold records whose tombstone or transaction marker this log
@@ -163,7 +163,7 @@ impl Leader {
             return Err(LeaderMessage::Rejected(ErrorCode::InvalidRequest));
         }
         member.record_progress(end);
-        member.reported(ends.durable, now);
+        member.record_report(ends.durable, now);
         Ok(())
     }
 

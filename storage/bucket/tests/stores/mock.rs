@@ -10,9 +10,9 @@ use std::time::Instant;
 #[derive(Default)]
 pub(crate) struct Mock {
     /// A header that the server ignores.
-    pub(crate) ignores: &'static str,
+    pub(crate) ignored_header: &'static str,
     /// Requests that contain the text fail with the status and code, and are quoted in the body.
-    pub(crate) fails: Option<(&'static str, u16, &'static str)>,
+    pub(crate) failure: Option<(&'static str, u16, &'static str)>,
     /// If set, a second write of a path within a second is throttled.
     pub(crate) last_writes: Option<BTreeMap<String, Instant>>,
     /// The version and contents of each path.
@@ -38,11 +38,11 @@ impl Mock {
     /// Returns the status, headers and body.
     fn respond(&mut self, head: &str, body: String) -> (u16, String, String) {
         let plain = |status, body: &str| (status, String::new(), body.to_owned());
-        if let Some((_, status, code)) = self.fails.filter(|it| head.contains(it.0)) {
+        if let Some((_, status, code)) = self.failure.filter(|it| head.contains(it.0)) {
             return plain(status, &format!("<Error><Code>{code}</Code>{head}</Error>"));
         }
         let path = head.split([' ', '?']).nth(1).unwrap().replace("%2F", "/");
-        let header = |name| header(head, name).filter(|_| name != self.ignores);
+        let header = |name| header(head, name).filter(|_| name != self.ignored_header);
         if head.starts_with("POST") || head.contains("delimiter=") {
             return plain(200, "<Result></Result>");
         }

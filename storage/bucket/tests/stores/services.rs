@@ -45,7 +45,7 @@ fn each_provider_sends_conditions_and_ranges() {
 fn a_store_that_ignores_a_condition_is_rejected() {
     for (ignored_header, reason) in [("if-none-match", "twice"), ("if-match", "outdated")] {
         let (endpoint, mock) = Mock {
-            ignores: ignored_header,
+            ignored_header,
             ..Mock::default()
         }
         .start();
@@ -103,7 +103,7 @@ fn errors_name_the_cause_and_no_secret() {
         ),
     ] {
         let (endpoint, _) = Mock {
-            fails: Some(("", status, code)),
+            failure: Some(("", status, code)),
             ..Mock::default()
         }
         .start();
@@ -117,7 +117,7 @@ fn errors_name_the_cause_and_no_secret() {
 #[test]
 fn rejected_credentials_are_reloaded() {
     let (endpoint, _) = Mock {
-        fails: Some(("=first/", 400, "ExpiredToken")),
+        failure: Some(("=first/", 400, "ExpiredToken")),
         ..Mock::default()
     }
     .start();
@@ -140,9 +140,9 @@ fn each_provider_sends_the_checksum_of_an_upload() {
         (AZURE, MD5),
         (shared_key, MD5),
     ] {
-        let fails = Some((header, 400, "BadDigest"));
+        let failure = Some((header, 400, "BadDigest"));
         let (endpoint, _) = Mock {
-            fails,
+            failure,
             ..Mock::default()
         }
         .start();
@@ -163,7 +163,7 @@ fn an_archived_object_is_not_an_outage() {
         (AZURE, 409, "BlobArchived"),
     ] {
         let (endpoint, _) = Mock {
-            fails: Some(("/old", status, code)),
+            failure: Some(("/old", status, code)),
             ..Mock::default()
         }
         .start();
@@ -184,9 +184,9 @@ fn an_archived_object_is_not_an_outage() {
 
 #[test]
 fn objects_are_deleted_without_bulk_deletes() {
-    for fails in [None, Some(("?delete", 405, "MethodNotAllowed"))] {
+    for failure in [None, Some(("?delete", 405, "MethodNotAllowed"))] {
         let (endpoint, mock) = Mock {
-            fails,
+            failure,
             ..Mock::default()
         }
         .start();
@@ -217,7 +217,7 @@ fn uploads_request_the_configured_encryption() {
         "aws-kms-key-id: dummy",
     ] {
         let (endpoint, _) = Mock {
-            fails: Some((header, 403, "HasHeader")),
+            failure: Some((header, 403, "HasHeader")),
             ..Mock::default()
         }
         .start();

@@ -216,12 +216,12 @@ impl Decompressor {
         if !stored.starts_with(&XERIAL_HEADER[..XERIAL_MAGIC_LEN]) {
             return self.snappy_block(stored, limit);
         }
-        let cut = || malformed(Compression::Snappy, "a block is truncated");
-        let mut blocks = stored.get(XERIAL_HEADER.len()..).ok_or_else(cut)?;
+        let truncated = || malformed(Compression::Snappy, "a block is truncated");
+        let mut blocks = stored.get(XERIAL_HEADER.len()..).ok_or_else(truncated)?;
         while !blocks.is_empty() {
-            let len = blocks.split_off(..4).ok_or_else(cut)?;
+            let len = blocks.split_off(..4).ok_or_else(truncated)?;
             let len = u32::from_be_bytes(len.try_into().expect("four bytes were split off"));
-            let block = blocks.split_off(..len as usize).ok_or_else(cut)?;
+            let block = blocks.split_off(..len as usize).ok_or_else(truncated)?;
             self.snappy_block(block, limit)?;
         }
         Ok(())

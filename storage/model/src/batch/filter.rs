@@ -23,13 +23,13 @@ pub struct Filtered {
 /// Removes records from batches, reusing its buffers between them.
 #[derive(Default)]
 pub struct BatchFilter {
-    scratch: Decompressor,
+    decompressor: Decompressor,
     compressor: Compressor,
     compressed: Vec<u8>,
     retain_mask: Vec<bool>,
     /// The retained records of the most recently filtered batch.
     retained: Vec<u8>,
-    /// The codec of `kept`.
+    /// The codec of `retained`.
     retained_codec: Compression,
     retained_count: u32,
     max_timestamp: Timestamp,
@@ -58,7 +58,7 @@ impl BatchFilter {
         self.retain_mask.clear();
         (self.retained_count, self.max_timestamp) = (0, Timestamp::NONE);
         self.retained_codec = Compression::None;
-        let mut records = match batch.records(&mut self.scratch, FILTER_LIMIT) {
+        let mut records = match batch.records(&mut self.decompressor, FILTER_LIMIT) {
             Err(BatchError::Compression(CompressionError::TooLarge { .. })) => {
                 return self.filter_parts(batch, select);
             }
@@ -129,10 +129,10 @@ impl BatchFilter {
     fn filter_parts(
         &mut self,
         batch: RecordBatch<'_>,
-        mut evaluate: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
+        mut select: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
     ) -> Result<Filtered, BatchError> {
-        self.scratch = Decompressor::new();
-        batch.visit_parts(&mut |records| evaluate(records, &mut self.retain_mask))?;
+        self.decompressor = Decompressor::new();
+        batch.visit_parts(&mut |records| select(records, &mut self.retain_mask))?;
         self.retained_count = self.retain_mask.iter().map(|it| u32::from(*it)).sum();
         let (kept, removed) = (
             self.retained_count,

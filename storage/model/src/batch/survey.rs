@@ -22,7 +22,7 @@ pub struct RecordSummary {
     /// The largest create time, or [`Timestamp::NONE`] if no record has one.
     pub latest: Timestamp,
     /// Whether a record has no timestamp.
-    pub any_timeless: bool,
+    pub any_without_timestamp: bool,
     /// Whether a record has no key.
     pub any_keyless: bool,
 }
@@ -33,7 +33,7 @@ pub struct RecordFault {
     /// Zero-based index of the record in the batch.
     pub index: u32,
     /// A description of the defect.
-    pub what: String,
+    pub reason: String,
 }
 
 /// A topic's requirements for each record.
@@ -89,7 +89,7 @@ impl<'a> RecordBatch<'a> {
                 .filter(|it| *it != Timestamp::NONE);
             total.earliest = earliest.min().unwrap_or(Timestamp::NONE);
             total.latest = total.latest.max(part.latest);
-            total.any_timeless |= part.any_timeless;
+            total.any_without_timestamp |= part.any_without_timestamp;
             total.any_keyless |= part.any_keyless;
             Ok(())
         })?;
@@ -127,10 +127,7 @@ impl Unpacked<'_> {
             if let Some(reason) = fault {
                 count += 1;
                 if faults.len() < max {
-                    faults.push(RecordFault {
-                        index,
-                        what: reason,
-                    });
+                    faults.push(RecordFault { index, reason });
                 }
             }
             if !is_readable {
@@ -154,7 +151,7 @@ impl RecordSummary {
     ) -> Result<Self, BatchError> {
         let no_timestamp = Timestamp::NONE;
         let (mut earliest, mut latest) = (Timestamp(i64::MAX), no_timestamp);
-        let (mut any_timeless, mut any_keyless) = (false, false);
+        let (mut any_without_timestamp, mut any_keyless) = (false, false);
         for index in positions {
             let record = StoredRecord::read(&mut records);
             let record = record.map_err(|reason| BatchError::Record {
@@ -162,7 +159,7 @@ impl RecordSummary {
                 what: reason,
             })?;
             if i64::from(record.offset_delta) != i64::from(index) {
-                let reason = MISNUMBERED;
+                let reason = OFFSET_MISMATCH;
                 return Err(BatchError::Record {
                     index,
                     what: reason,
@@ -172,7 +169,7 @@ impl RecordSummary {
             let timestamp = record.timestamp(header.base_timestamp);
             latest = latest.max(timestamp);
             match timestamp == no_timestamp {
-                true => any_timeless = true,
+                true => any_without_timestamp = true,
                 false => earliest = earliest.min(timestamp),
             }
         }
@@ -183,13 +180,13 @@ impl RecordSummary {
         Ok(Self {
             earliest: if has_times { earliest } else { no_timestamp },
             latest,
-            any_timeless,
+            any_without_timestamp,
             any_keyless,
         })
     }
 
     /// Estimates the summary from the header alone, using the base timestamp and the max timestamp.
-    pub(crate) fn by_header(header: &BatchHeader) -> Self {
+    pub(crate) fn from_header(header: &BatchHeader) -> Self {
         let latest = header.largest_timestamp();
         Self {
             earliest: match header.attributes.timestamp_type() {
@@ -197,18 +194,21 @@ impl RecordSummary {
                 TimestampType::LogAppendTime => latest,
             },
             latest,
-            any_timeless: latest == Timestamp::NONE,
+            any_without_timestamp: latest == Timestamp::NONE,
             any_keyless: false,
         }
     }
 }
 
-const MISNUMBERED: &str = "its offset does not match its position in the batch";
+const OFFSET_MISMATCH: &str = "its offset does not match its position in the batch";
 
 impl RecordRules {
     fn fault(&self, record: &StoredRecord<'_>, index: u32, base: Timestamp) -> Option<String> {
         if i64::from(record.offset_delta) != i64::from(index) {
-            return Some(format!("{MISNUMBERED}: it says {}", record.offset_delta));
+            return Some(format!(
+                "{OFFSET_MISMATCH}: it says {}",
+                record.offset_delta
+            ));
         }
         if self.needs_key && record.key.is_none() {
             return Some("a compacted topic needs a key".to_owned());

@@ -9,7 +9,7 @@ use ::bytes::Bytes;
 
 /// The encoding of lengths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum LengthEncoding {
     /// Two or four bytes.
     Classic,
     /// A varint of the length plus one. Tagged fields follow each structure.
@@ -18,24 +18,24 @@ pub enum Form {
 
 /// Writes one key or value.
 pub struct Writer {
-    form: Form,
+    encoding: LengthEncoding,
     buffer: Vec<u8>,
 }
 
 impl Writer {
     /// Creates a writer and writes the version that begins every key and value.
     #[must_use]
-    pub fn new(version: i16, form: Form) -> Self {
-        let mut writer = Self::bare(form);
+    pub fn new(version: i16, encoding: LengthEncoding) -> Self {
+        let mut writer = Self::unversioned(encoding);
         writer.i16(version);
         writer
     }
 
     /// Creates a writer without a version prefix.
     #[must_use]
-    pub const fn bare(form: Form) -> Self {
+    pub const fn unversioned(encoding: LengthEncoding) -> Self {
         Self {
-            form,
+            encoding,
             buffer: Vec::new(),
         }
     }
@@ -110,25 +110,25 @@ impl Writer {
     /// If `count` is larger than any request can contain.
     pub fn count(&mut self, count: usize) {
         let count = u32::try_from(count).expect("a request holds less than 4 GiB");
-        match self.form {
-            Form::Classic => {
+        match self.encoding {
+            LengthEncoding::Classic => {
                 self.i32(i32::try_from(count).expect("a request is smaller than 2 GiB"))
             }
-            Form::Compact => self.varint(count + 1),
+            LengthEncoding::Compact => self.varint(count + 1),
         }
     }
 
     /// Writes a null array.
     pub fn null(&mut self) {
-        match self.form {
-            Form::Classic => self.i32(-1),
-            Form::Compact => self.varint(0),
+        match self.encoding {
+            LengthEncoding::Classic => self.i32(-1),
+            LengthEncoding::Compact => self.varint(0),
         }
     }
 
     /// Ends a structure that has no tagged fields.
     pub fn end(&mut self) {
-        if self.form == Form::Compact {
+        if self.encoding == LengthEncoding::Compact {
             self.varint(0);
         }
     }
@@ -147,15 +147,15 @@ impl Writer {
     }
 
     fn string_len(&mut self, len: Option<usize>) {
-        match (self.form, len) {
-            (Form::Classic, Some(len)) => {
+        match (self.encoding, len) {
+            (LengthEncoding::Classic, Some(len)) => {
                 self.i16(i16::try_from(len).expect("strings of requests have 16-bit lengths"));
             }
-            (Form::Classic, None) => self.i16(-1),
-            (Form::Compact, Some(len)) => {
+            (LengthEncoding::Classic, None) => self.i16(-1),
+            (LengthEncoding::Compact, Some(len)) => {
                 self.varint(u32::try_from(len).expect("a request holds less than 4 GiB") + 1);
             }
-            (Form::Compact, None) => self.varint(0),
+            (LengthEncoding::Compact, None) => self.varint(0),
         }
     }
 }
@@ -163,7 +163,7 @@ impl Writer {
 /// Reads one key or value.
 #[derive(Clone)]
 pub struct Reader<'a> {
-    form: Form,
+    encoding: LengthEncoding,
     rest: &'a [u8],
 }
 
@@ -173,21 +173,24 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// [`RecordError::Malformed`].
     pub fn versioned(bytes: &'a [u8]) -> Result<(i16, Self), RecordError> {
-        let mut reader = Self::bare(bytes, Form::Classic);
+        let mut reader = Self::unversioned(bytes, LengthEncoding::Classic);
         let version = reader.i16()?;
         Ok((version, reader))
     }
 
     /// Creates a reader for data without a version prefix.
     #[must_use]
-    pub const fn bare(bytes: &'a [u8], form: Form) -> Self {
-        Self { form, rest: bytes }
+    pub const fn unversioned(bytes: &'a [u8], encoding: LengthEncoding) -> Self {
+        Self {
+            encoding,
+            rest: bytes,
+        }
     }
 
     /// Switches the reader to the given encoding.
     #[must_use]
-    pub const fn with_form(mut self, form: Form) -> Self {
-        self.form = form;
+    pub const fn with_encoding(mut self, encoding: LengthEncoding) -> Self {
+        self.encoding = encoding;
         self
     }
 
@@ -272,9 +275,9 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// [`RecordError::Malformed`].
     pub fn nullable_string(&mut self) -> Result<Option<String>, RecordError> {
-        let len = match self.form {
-            Form::Classic => i64::from(self.i16()?),
-            Form::Compact => i64::from(self.varint()?) - 1,
+        let len = match self.encoding {
+            LengthEncoding::Classic => i64::from(self.i16()?),
+            LengthEncoding::Compact => i64::from(self.varint()?) - 1,
         };
         if len == -1 {
             return Ok(None);
@@ -317,14 +320,14 @@ impl<'a> Reader<'a> {
         &mut self,
         mut field: impl FnMut(u32, Reader<'a>) -> Result<(), RecordError>,
     ) -> Result<(), RecordError> {
-        if self.form == Form::Classic {
+        if self.encoding == LengthEncoding::Classic {
             return Ok(());
         }
         for _ in 0..self.varint()? {
             let tag = self.varint()?;
             let len = self.varint()?;
             let content = self.take(usize::try_from(len).map_err(|_| RecordError::Malformed)?)?;
-            field(tag, Reader::bare(content, self.form))?;
+            field(tag, Reader::unversioned(content, self.encoding))?;
         }
         Ok(())
     }
@@ -339,9 +342,9 @@ impl<'a> Reader<'a> {
 
     /// Reads the length of an array or byte string. Null has length 0.
     fn len(&mut self) -> Result<usize, RecordError> {
-        let len = match self.form {
-            Form::Classic => i64::from(self.i32()?),
-            Form::Compact => i64::from(self.varint()?) - 1,
+        let len = match self.encoding {
+            LengthEncoding::Classic => i64::from(self.i32()?),
+            LengthEncoding::Compact => i64::from(self.varint()?) - 1,
         };
         match len {
             -1 => Ok(0),

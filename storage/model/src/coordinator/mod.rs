@@ -4,7 +4,7 @@
 mod bytes;
 mod placement;
 
-pub use bytes::{Form, Reader, Writer};
+pub use bytes::{LengthEncoding, Reader, Writer};
 pub use placement::coordinator_partition;
 
 use ::bytes::Bytes;

@@ -107,11 +107,11 @@ impl EmptyFrame {
     /// Merges this frame with the following one. Returns `None` if their epochs differ, either has
     /// a producer stamp, or the offset range would be too large for a batch.
     #[must_use]
-    pub fn joined(self, following: &Self) -> Option<Self> {
+    pub fn merged_with(self, following: &Self) -> Option<Self> {
         assert!(self.next == following.base, "a log has no gaps");
         let fits = following.next.0 - self.base.0 <= MAX_OFFSET_DELTA + 1;
-        let is_needed = self.producer.is_some() || following.producer.is_some();
-        (fits && !is_needed && self.epoch == following.epoch).then_some(Self {
+        let has_producer = self.producer.is_some() || following.producer.is_some();
+        (fits && !has_producer && self.epoch == following.epoch).then_some(Self {
             next: following.next,
             append_timestamp: self.append_timestamp.max(following.append_timestamp),
             ..self

@@ -15,7 +15,7 @@ impl<'a> Frame<'a> {
         buffer: &'a mut [u8],
         batch: RecordBatch<'_>,
         epoch: LeaderEpoch,
-        appended: Timestamp,
+        append_timestamp: Timestamp,
         seed: u32,
     ) -> Self {
         let fields = BatchHeader {
@@ -25,7 +25,7 @@ impl<'a> Frame<'a> {
         let header = FrameHeader {
             base_offset: fields.base_offset,
             leader_epoch: epoch,
-            append_timestamp: appended,
+            append_timestamp,
             ..produced_header(&fields).expect("a validated batch fits a frame")
         };
         assert_eq!(buffer.len(), header.len(), "the room fits the frame");

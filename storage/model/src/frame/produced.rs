@@ -32,9 +32,9 @@ pub struct ProduceLimits {
 pub enum Transactions {
     /// Transactional batches are rejected.
     #[default]
-    Refused,
+    Rejected,
     /// Transactional and other batches are accepted.
-    Served,
+    Accepted,
 }
 
 /// The reason why a broker rejects a produced frame.
@@ -141,7 +141,7 @@ impl<'a> ProducedFrame<'a> {
         limits: &ProduceLimits,
         now: Timestamp,
     ) -> Result<Self, ProduceError> {
-        Self::check_with(bytes, seed, limits, now, Transactions::Refused)
+        Self::check_with(bytes, seed, limits, now, Transactions::Rejected)
     }
 
     /// Like [`ProducedFrame::check`], but can accept transactional batches.
@@ -189,7 +189,7 @@ impl<'a> ProducedFrame<'a> {
         limits: &ProduceLimits,
         now: Timestamp,
     ) -> Result<Self, ProduceError> {
-        Self::check_batch_with(bytes, batch_len, seed, limits, now, Transactions::Refused)
+        Self::check_batch_with(bytes, batch_len, seed, limits, now, Transactions::Rejected)
     }
 
     /// Like [`ProducedFrame::check_batch`], but can accept transactional batches.
@@ -204,9 +204,9 @@ impl<'a> ProducedFrame<'a> {
         now: Timestamp,
         transactions: Transactions,
     ) -> Result<Self, ProduceError> {
-        let no_frame = BatchError::Length { stated: batch_len };
+        let length_error = BatchError::Length { stated: batch_len };
         if frame_len_for(batch_len) != Some(bytes.len()) {
-            return Err(FrameError::from(no_frame).into());
+            return Err(FrameError::from(length_error).into());
         }
         let (batch, padding) = bytes[FRAME_HEADER_LEN..].split_at_mut(batch_len);
         padding.fill(0);
@@ -312,15 +312,15 @@ impl ProduceLimits {
     ///
     /// # Errors
     /// [`ProduceError::Timestamp`], [`ProduceError::AppendTime`].
-    pub fn check_times(
+    pub fn check_timestamps(
         &self,
         header: &BatchHeader,
-        times: &RecordSummary,
+        summary: &RecordSummary,
         now: Timestamp,
     ) -> Result<(), ProduceError> {
         let keeps_times = self.timestamp_type == TimestampType::CreateTime;
         let claims_append_time = header.attributes.timestamp_type() == TimestampType::LogAppendTime;
-        if claims_append_time && (!keeps_times || times.any_timeless) {
+        if claims_append_time && (!keeps_times || summary.any_without_timestamp) {
             return Err(ProduceError::AppendTime);
         }
         let Some((min, max)) = self.timestamps(now) else {
@@ -334,13 +334,17 @@ impl ProduceLimits {
                 limit_ms,
             })
         };
-        if times.earliest != Timestamp::NONE && times.earliest < min {
+        if summary.earliest != Timestamp::NONE && summary.earliest < min {
             let limit_ms = self.timestamp_before_max_ms;
-            return reject(times.earliest, "message.timestamp.before.max.ms", limit_ms);
+            return reject(
+                summary.earliest,
+                "message.timestamp.before.max.ms",
+                limit_ms,
+            );
         }
-        if times.latest != Timestamp::NONE && times.latest > max {
+        if summary.latest != Timestamp::NONE && summary.latest > max {
             let limit_ms = self.timestamp_after_max_ms;
-            return reject(times.latest, "message.timestamp.after.max.ms", limit_ms);
+            return reject(summary.latest, "message.timestamp.after.max.ms", limit_ms);
         }
         Ok(())
     }
@@ -370,13 +374,13 @@ fn check_records(
     let header = batch.header();
     check_attributes(header, transactions)?;
     check_producer(header)?;
-    let times = match header.compression {
+    let summary = match header.compression {
         Compression::None => RecordSummary::summarize(header, &batch.bytes()[BATCH_HEADER_LEN..])
             .map_err(FrameError::from)?,
-        _ => RecordSummary::by_header(header),
+        _ => RecordSummary::from_header(header),
     };
-    limits.check_times(header, &times, now)?;
-    Ok(times.latest)
+    limits.check_timestamps(header, &summary, now)?;
+    Ok(summary.latest)
 }
 
 fn check_attributes(batch: &BatchHeader, transactions: Transactions) -> Result<(), ProduceError> {
@@ -384,7 +388,7 @@ fn check_attributes(batch: &BatchHeader, transactions: Transactions) -> Result<(
     let rejected = [
         (attributes.is_control(), "control"),
         (
-            attributes.is_transactional() && transactions == Transactions::Refused,
+            attributes.is_transactional() && transactions == Transactions::Rejected,
             "transactional, transactions are not supported",
         ),
         (attributes.has_delete_horizon(), "delete horizon"),

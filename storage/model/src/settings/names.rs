@@ -40,14 +40,15 @@ const UNITS: [&str; 22] = [
 
 /// Returns the error message for an unknown name. It suggests the topic-level equivalent or a
 /// similarly spelled setting, if there is one.
-pub(super) fn unknown(name: &str, value: &str) -> String {
+pub(super) fn unknown_name_message(name: &str, value: &str) -> String {
     let name = name.trim().to_ascii_lowercase();
     if let Some(setting) = SettingDefinition::find(&name) {
         return format!("there is no such setting; it is spelled {}", setting.name);
     }
-    let of_broker = SettingDefinition::with_broker_name(&name).map(|setting| (setting.name, 1));
-    let other = ALIASES.iter().find(|(other, ..)| *other == name);
-    if let Some((setting_name, factor)) = of_broker.or(other.map(|row| (row.1, row.2))) {
+    let by_broker_name =
+        SettingDefinition::with_broker_name(&name).map(|setting| (setting.name, 1));
+    let alias = ALIASES.iter().find(|(alias, ..)| *alias == name);
+    if let Some((setting_name, factor)) = by_broker_name.or(alias.map(|row| (row.1, row.2))) {
         return format!(
             "the topic setting is {}",
             translated(setting_name, value, factor)
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn aliases_are_translated() {
-        let error_for = |name, value| unknown(name, value);
+        let error_for = |name, value| unknown_name_message(name, value);
         assert_eq!(
             error_for("log.retention.hours", "168"),
             "the topic setting is retention.ms=604800000"
@@ -174,10 +175,10 @@ mod tests {
     #[test]
     fn aliases_map_to_existing_settings() {
         let find = SettingDefinition::find;
-        for &(other, setting_name, _) in ALIASES {
+        for &(alias, setting_name, _) in ALIASES {
             assert!(
-                find(setting_name).is_some() && find(other).is_none(),
-                "{other}"
+                find(setting_name).is_some() && find(alias).is_none(),
+                "{alias}"
             );
         }
     }

@@ -13,7 +13,7 @@ pub enum ThrottledReplicas {
     /// All replicas: `*`.
     All,
     /// The listed replicas, each given as a partition and a broker.
-    Named {
+    Listed {
         /// Sorted, because the list may have thousands of entries and is searched for each batch
         /// during catch-up.
         replicas: Arc<[(PartitionId, BrokerId)]>,
@@ -29,7 +29,7 @@ impl ThrottledReplicas {
         match self {
             Self::None => false,
             Self::All => true,
-            Self::Named { replicas, .. } => replicas.binary_search(&(partition, broker)).is_ok(),
+            Self::Listed { replicas, .. } => replicas.binary_search(&(partition, broker)).is_ok(),
         }
     }
 
@@ -39,24 +39,24 @@ impl ThrottledReplicas {
             "*" => return Some(Self::All),
             _ => {}
         }
-        let named: Option<Vec<_>> = value
+        let listed: Option<Vec<_>> = value
             .split(',')
             .map(|entry| replica(entry.trim()))
             .collect();
-        let mut named = named?;
-        let texts = named.iter();
+        let mut listed = listed?;
+        let texts = listed.iter();
         let texts = texts.map(|(partition, broker)| format!("{partition}:{broker}"));
         let text = texts.collect::<Vec<_>>().join(",").into();
-        named.sort_unstable();
-        let replicas = named.into();
-        Some(Self::Named { replicas, text })
+        listed.sort_unstable();
+        let replicas = listed.into();
+        Some(Self::Listed { replicas, text })
     }
 
     pub(super) fn text(&self) -> String {
         match self {
             Self::None => String::new(),
             Self::All => "*".to_owned(),
-            Self::Named { text, .. } => text.to_string(),
+            Self::Listed { text, .. } => text.to_string(),
         }
     }
 }

@@ -102,7 +102,7 @@ impl ValidValues {
                 let value = text
                     .parse::<i64>()
                     .ok()
-                    .or_else(|| quantity.with_unit(text))?;
+                    .or_else(|| quantity.parse_with_unit(text))?;
                 (min..=max).contains(&value).then(|| value.to_string())
             }
             Self::Fraction => Some(text.parse::<DirtyRatio>().ok()?.to_string()),
@@ -160,14 +160,14 @@ impl fmt::Display for ValidValues {
 
 impl Quantity {
     /// Parses a value with a unit suffix.
-    fn with_unit(self, text: &str) -> Option<i64> {
+    fn parse_with_unit(self, text: &str) -> Option<i64> {
         let value = match self {
             Self::Number | Self::Count(_) => return None,
             Self::Bytes => spelling::bytes(text)?,
             Self::Millis => {
-                let period = spelling::period(text)?;
-                (period.subsec_nanos() % 1_000_000 == 0).then_some(())?;
-                u64::try_from(period.as_millis()).ok()?
+                let duration = spelling::duration(text)?;
+                (duration.subsec_nanos() % 1_000_000 == 0).then_some(())?;
+                u64::try_from(duration.as_millis()).ok()?
             }
         };
         i64::try_from(value).ok()

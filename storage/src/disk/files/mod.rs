@@ -150,7 +150,10 @@ impl Disk for FileDisk {
         }
     }
 
-    async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
         blocking(work).await
     }
 
@@ -342,11 +345,11 @@ impl File for OpenFile {
 
     async fn truncate(&self, len: u64) -> Result<(), DiskError> {
         // The blocking thread needs its own descriptor.
-        let cut = match self.handle.as_fd().try_clone_to_owned().map(fs::File::from) {
+        let truncated = match self.handle.as_fd().try_clone_to_owned().map(fs::File::from) {
             Ok(file) => blocking_in(self.queue.as_ref(), move || file.set_len(len)).await,
             Err(source) => Err(source),
         };
-        cut.map_err(|source| self.error("truncate", source))
+        truncated.map_err(|source| self.error("truncate", source))
     }
 
     async fn len(&self) -> Result<u64, DiskError> {

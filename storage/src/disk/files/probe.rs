@@ -30,9 +30,9 @@ pub async fn probe(data_dir: &Path) -> Result<DirectIo, DiskError> {
     let path = data_dir.join(format!(".probe-{}-{number}", std::process::id()));
     let file = path.clone();
     let result = blocking(move || {
-        let response = write_block(&file).map(|()| read_direct(&file));
-        match (response, fs::remove_file(&file)) {
-            (Ok(response), Ok(())) => Ok(response),
+        let read_result = write_block(&file).map(|()| read_direct(&file));
+        match (read_result, fs::remove_file(&file)) {
+            (Ok(read_result), Ok(())) => Ok(read_result),
             (Err(source), _) | (_, Err(source)) => Err(source),
         }
     });

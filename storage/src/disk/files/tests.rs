@@ -18,7 +18,7 @@ fn run(body: impl AsyncFn(&Path)) {
     }
 }
 
-async fn best(dir: &Path) -> FileDisk {
+async fn supported_disk(dir: &Path) -> FileDisk {
     match probe(dir).await.unwrap() {
         DirectIo::Supported => FileDisk::direct(),
         DirectIo::Rejected(_) => FileDisk::buffered(),
@@ -52,9 +52,9 @@ fn flags(file: &OpenFile) -> i32 {
 fn a_truncated_page_keeps_its_buffer() {
     run(async |_| {
         let disk = FileDisk::direct();
-        let cut = disk.freeze(disk.buffer(4 * BLOCK_LEN), BLOCK_LEN);
-        assert_eq!(cut.as_ref().len(), BLOCK_LEN);
-        assert_eq!(disk.memory_of(&cut), 4 * BLOCK_LEN);
+        let truncated = disk.freeze(disk.buffer(4 * BLOCK_LEN), BLOCK_LEN);
+        assert_eq!(truncated.as_ref().len(), BLOCK_LEN);
+        assert_eq!(disk.memory_of(&truncated), 4 * BLOCK_LEN);
         assert_eq!(disk.memory_of(&page(&disk, 2)), 2 * BLOCK_LEN);
     });
 }
@@ -97,7 +97,7 @@ fn a_probe_leaves_no_files_and_reports_errors() {
 #[test]
 fn dropped_files_are_closed() {
     run(async |dir| {
-        let disk = best(dir).await;
+        let disk = supported_disk(dir).await;
         let mut files = Vec::new();
         for name in 0..64 {
             let path = dir.join(name.to_string());
@@ -113,20 +113,20 @@ fn dropped_files_are_closed() {
 }
 
 #[test]
-fn opening_and_removing_one_path_at_once_does_no_harm() {
+fn concurrent_creations_and_removals_of_one_path_are_consistent() {
     run(async |dir| {
-        let disk = best(dir).await;
+        let disk = supported_disk(dir).await;
         let path = Rc::new(dir.join("contested"));
-        let seen = Rc::new(RefCell::new((0, 0)));
+        let counts = Rc::new(RefCell::new((0, 0)));
         let tasks: Vec<_> = (0..200)
             .map(|turn| {
-                let (disk, path, seen) = (disk.clone(), Rc::clone(&path), Rc::clone(&seen));
+                let (disk, path, counts) = (disk.clone(), Rc::clone(&path), Rc::clone(&counts));
                 spawn(Class::Foreground, async move {
                     if turn % 2 == 0 {
                         let mode = OpenMode::CreateNew(Durability::OnSync);
-                        seen.borrow_mut().0 += i32::from(disk.open(&path, mode).await.is_ok());
+                        counts.borrow_mut().0 += i32::from(disk.open(&path, mode).await.is_ok());
                     } else {
-                        seen.borrow_mut().1 += i32::from(disk.remove_file(&path).await.is_ok());
+                        counts.borrow_mut().1 += i32::from(disk.remove_file(&path).await.is_ok());
                     }
                 })
             })
@@ -134,7 +134,7 @@ fn opening_and_removing_one_path_at_once_does_no_harm() {
         for task in tasks {
             task.await;
         }
-        let (created, removed) = *seen.borrow();
+        let (created, removed) = *counts.borrow();
         assert!(created > 0 && created - removed == i32::from(path.exists()));
     });
 }
@@ -156,7 +156,7 @@ fn a_full_device_is_distinguished_from_other_errors() {
 #[test]
 fn many_pages_are_kept() {
     run(async |dir| {
-        let disk = best(dir).await;
+        let disk = supported_disk(dir).await;
         let mode = OpenMode::CreateNew(Durability::OnSync);
         let file = disk.open(&dir.join("file"), mode).await.unwrap();
         file.write_at(&page(&disk, 256), 0).await.unwrap();
@@ -175,7 +175,7 @@ fn many_pages_are_kept() {
 #[test]
 fn a_lock_waits_until_the_file_is_closed_elsewhere() {
     run(async |dir| {
-        let (disk, path) = (best(dir).await, dir.join("file"));
+        let (disk, path) = (supported_disk(dir).await, dir.join("file"));
         let mode = OpenMode::CreateNew(Durability::OnSync);
         let first = disk.open(&path, mode).await.unwrap();
         first.lock().await.unwrap();

@@ -56,7 +56,7 @@ impl LocalTasks {
     pub fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
         let result = Rc::new(RefCell::new(Outcome {
             value: None,
-            waiting: None,
+            waker: None,
         }));
         let promise = Rc::clone(&result);
         let id = self.shared.next_id.get();
@@ -65,8 +65,8 @@ impl LocalTasks {
             let value = future.await;
             let mut outcome = promise.borrow_mut();
             outcome.value = Some(value);
-            if let Some(waiting) = outcome.waiting.take() {
-                waiting.wake();
+            if let Some(waker) = outcome.waker.take() {
+                waker.wake();
             }
         };
         self.shared.tasks.borrow_mut().insert(id, Box::pin(task));
@@ -148,7 +148,7 @@ pub struct JoinHandle<T> {
 
 struct Outcome<T> {
     value: Option<T>,
-    waiting: Option<Waker>,
+    waker: Option<Waker>,
 }
 
 impl<T> Future for JoinHandle<T> {
@@ -159,7 +159,7 @@ impl<T> Future for JoinHandle<T> {
         if let Some(value) = outcome.value.take() {
             return Poll::Ready(value);
         }
-        outcome.waiting = Some(cx.waker().clone());
+        outcome.waker = Some(cx.waker().clone());
         Poll::Pending
     }
 }

@@ -83,8 +83,7 @@ impl Faults {
     /// Counts this operation and returns whether it must fail.
     pub(super) fn should_fail(&mut self, operation: Operation, path: &Path) -> bool {
         let failing = self.failing.get_mut(&operation);
-        let failing =
-            failing.filter(|(_, location)| path.to_string_lossy().starts_with(&**location));
+        let failing = failing.filter(|(_, prefix)| path.to_string_lossy().starts_with(&**prefix));
         match failing.map(|(remaining, _)| remaining) {
             None => false,
             Some(0) => {

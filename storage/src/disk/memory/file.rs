@@ -36,7 +36,7 @@ impl MemoryFile {
 
     /// Waits for a write in flight to complete and returns its result.
     async fn wait_for_write(&self, len: u64) -> Result<(), io::Error> {
-        self.disk.point().await;
+        self.disk.pass_io_point().await;
         let mut state = self.disk.state.borrow_mut();
         if state.faults.should_fail(Operation::Write, &self.path) {
             return Err(io_error());
@@ -74,7 +74,7 @@ impl File for MemoryFile {
             let read = content.read(pos as usize, &mut buffer.as_mut()[..len]);
             buffer.freeze(read)
         };
-        self.disk.point().await;
+        self.disk.pass_io_point().await;
         Ok(page)
     }
 
@@ -90,19 +90,19 @@ impl File for MemoryFile {
             let State { tree, rng, .. } = &mut *state;
             let image = tree.image_mut(self.id);
             assert!(
-                !image.writing(pos as usize, page.as_ref().len()),
+                !image.overlaps_write_in_flight(pos as usize, page.as_ref().len()),
                 "two overlapping writes are in flight"
             );
             image.begin_write(pos as usize, page, || rng.bool())
         };
-        let ended = self.wait_for_write(pos + page.as_ref().len() as u64).await;
+        let result = self.wait_for_write(pos + page.as_ref().len() as u64).await;
         {
             let mut state = self.disk.state.borrow_mut();
             let State {
                 tree, rng, faults, ..
             } = &mut *state;
             let image = tree.image_mut(self.id);
-            match &ended {
+            match &result {
                 Ok(()) => {
                     image
                         .unreadable
@@ -111,7 +111,7 @@ impl File for MemoryFile {
                         stamp,
                         durability == Durability::EachWrite && !faults.fakes_durability,
                     );
-                    state.note(|| Event::Write(self.id, pos, page.clone()));
+                    state.record_event(|| Event::Write(self.id, pos, page.clone()));
                 }
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                     // Sectors that need no new space may have been written.
@@ -122,13 +122,13 @@ impl File for MemoryFile {
             }
         }
         self.disk.yield_randomly().await;
-        ended.map_err(|source| self.error(Operation::Write, source))
+        result.map_err(|source| self.error(Operation::Write, source))
     }
 
     async fn sync(&self) -> Result<(), DiskError> {
         let point = self.disk.tree().image(self.id).sync_point();
         self.disk.begin(Operation::Sync, &self.path).await?;
-        self.disk.point().await;
+        self.disk.pass_io_point().await;
         {
             let mut state = self.disk.state.borrow_mut();
             if !state.faults.fakes_durability {
@@ -150,7 +150,7 @@ impl File for MemoryFile {
             }
             fits.then_some(()).ok_or_else(no_space_error)
         };
-        self.disk.point().await;
+        self.disk.pass_io_point().await;
         reserved.map_err(|source| self.error(Operation::Allocate, source))
     }
 
@@ -163,21 +163,21 @@ impl File for MemoryFile {
             let mut state = self.disk.state.borrow_mut();
             let image = state.tree.image_mut(self.id);
             assert!(
-                !image.writing(len as usize, usize::MAX),
+                !image.overlaps_write_in_flight(len as usize, usize::MAX),
                 "the file was truncated during a write"
             );
             image.unreadable.take_if(|it| *it >= len);
             image.set_len(len as usize);
-            state.note(|| Event::Length(self.id, len));
+            state.record_event(|| Event::Length(self.id, len));
         }
-        self.disk.point().await;
+        self.disk.pass_io_point().await;
         Ok(())
     }
 
     async fn len(&self) -> Result<u64, DiskError> {
         self.disk.begin(Operation::Read, &self.path).await?;
         let len = self.disk.tree().image(self.id).readable().len();
-        self.disk.point().await;
+        self.disk.pass_io_point().await;
         Ok(len as u64)
     }
 }

@@ -67,7 +67,7 @@ impl Image {
     }
 
     /// Whether a write in flight overlaps `pos..pos + len`.
-    pub(super) fn writing(&self, pos: usize, len: usize) -> bool {
+    pub(super) fn overlaps_write_in_flight(&self, pos: usize, len: usize) -> bool {
         self.changes.iter().any(|change| match &change.kind {
             ChangeKind::Write {
                 pos: at,
@@ -283,7 +283,7 @@ impl Image {
             if let ChangeKind::Length(to) = self.changes[index].kind {
                 len = to;
                 self.durable.truncate(to);
-                self.cut_pending(index, to);
+                self.discard_pending_beyond(index, to);
             }
         }
         self.durable.resize(len.max(end));
@@ -291,7 +291,7 @@ impl Image {
     }
 
     /// Discards the pending sectors beyond `len` in the changes before `index`.
-    fn cut_pending(&mut self, index: usize, len: usize) {
+    fn discard_pending_beyond(&mut self, index: usize, len: usize) {
         for change in &mut self.changes[..index] {
             if let ChangeKind::Write { pos, pending, .. } = &mut change.kind {
                 let first = len
@@ -452,7 +452,9 @@ mod tests {
                 .iter()
                 .any(|sectors| sectors.contains(&1) && sectors.contains(&2))
         );
-        assert!(image.writing(0, 1) && !image.writing(BLOCK_LEN, 1));
+        assert!(
+            image.overlaps_write_in_flight(0, 1) && !image.overlaps_write_in_flight(BLOCK_LEN, 1)
+        );
     }
 
     #[test]

@@ -37,8 +37,8 @@ pub use self::file::MemoryFile;
 /// The fill byte for new buffers, which exposes code that expects zeros.
 const GARBAGE: u8 = 0xdb;
 
-/// The maximum free space on a crowded device, in bytes.
-const CROWDED_FREE: u64 = 6 * BLOCK_LEN as u64;
+/// The maximum free space on a nearly full device, in bytes.
+const NEARLY_FULL_FREE_BYTES: u64 = 6 * BLOCK_LEN as u64;
 
 /// The maximum number of times that an operation yields at each I/O point.
 const MAX_YIELDS: u32 = 2;
@@ -145,8 +145,8 @@ impl MemoryDisk {
 
     /// Simulates other processes that constantly fill and free the device, so that each allocation
     /// finds at most a few free blocks.
-    pub fn set_nearly_full(&self, is_crowded: bool) {
-        self.state.borrow_mut().faults.is_nearly_full = is_crowded;
+    pub fn set_nearly_full(&self, is_nearly_full: bool) {
+        self.state.borrow_mut().faults.is_nearly_full = is_nearly_full;
     }
 
     /// Sets the total capacity in bytes; `None` means unlimited. Existing data is kept.
@@ -245,7 +245,7 @@ impl MemoryDisk {
 
     /// Starts an operation. Never completes if the disk has stopped.
     async fn begin(&self, operation: Operation, path: &Path) -> Result<(), DiskError> {
-        self.point().await;
+        self.pass_io_point().await;
         if operation != Operation::Write
             && self.state.borrow_mut().faults.should_fail(operation, path)
         {
@@ -255,7 +255,7 @@ impl MemoryDisk {
     }
 
     /// Passes an I/O point, where other tasks may run and the disk may stop.
-    async fn point(&self) {
+    async fn pass_io_point(&self) {
         self.yield_randomly().await;
         let stopped = {
             let mut state = self.state.borrow_mut();
@@ -295,10 +295,10 @@ impl MemoryDisk {
         let done = {
             let mut state = self.state.borrow_mut();
             let done = change(&mut state.tree).map_err(|source| error(operation, path, source))?;
-            state.note(event);
+            state.record_event(event);
             done
         };
-        self.point().await;
+        self.pass_io_point().await;
         Ok(done)
     }
 
@@ -308,7 +308,7 @@ impl MemoryDisk {
 }
 
 impl State {
-    fn note(&mut self, event: impl FnOnce() -> Event) {
+    fn record_event(&mut self, event: impl FnOnce() -> Event) {
         if let Some(record) = &mut self.record {
             record.push(event());
         }
@@ -320,7 +320,7 @@ impl State {
         if growth == 0 {
             return true;
         }
-        if self.faults.is_nearly_full && growth > self.rng.u64(..CROWDED_FREE) {
+        if self.faults.is_nearly_full && growth > self.rng.u64(..NEARLY_FULL_FREE_BYTES) {
             return false;
         }
         let fits = |capacity| self.tree.allocated().saturating_add(growth) <= capacity;
@@ -365,11 +365,11 @@ impl Disk for MemoryDisk {
             };
             let id = id.map_err(|source| error(Operation::Open, path, source))?;
             if let OpenMode::CreateNew(_) = mode {
-                state.note(|| Event::Create(path.to_owned()));
+                state.record_event(|| Event::Create(path.to_owned()));
             }
             id
         };
-        self.point().await;
+        self.pass_io_point().await;
         Ok(MemoryFile::new(self.clone(), id, path, mode))
     }
 
@@ -395,7 +395,7 @@ impl Disk for MemoryDisk {
     async fn list(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
         self.begin(Operation::List, path).await?;
         let entries = self.tree().list(path);
-        self.point().await;
+        self.pass_io_point().await;
         entries.map_err(|source| error(Operation::List, path, source))
     }
 
@@ -436,7 +436,7 @@ impl Disk for MemoryDisk {
 
     async fn sync_dir(&self, path: &Path) -> Result<(), DiskError> {
         self.begin(Operation::SyncDir, path).await?;
-        self.point().await;
+        self.pass_io_point().await;
         let synced = self.tree().sync_dir(path);
         self.yield_randomly().await;
         synced.map_err(|source| error(Operation::SyncDir, path, source))

@@ -27,15 +27,15 @@ pub(super) enum Entry {
 /// All directories and files.
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
-    dirs: BTreeMap<NodeId, Names>,
+    dirs: BTreeMap<NodeId, DirEntries>,
     files: BTreeMap<NodeId, Image>,
     changes: Vec<Change>,
     next_id: u64,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Names {
-    now: BTreeMap<String, Entry>,
+struct DirEntries {
+    current: BTreeMap<String, Entry>,
     durable: BTreeMap<String, Entry>,
 }
 
@@ -54,7 +54,7 @@ const ROOT: NodeId = NodeId(0);
 impl Default for Tree {
     fn default() -> Self {
         Self {
-            dirs: BTreeMap::from([(ROOT, Names::default())]),
+            dirs: BTreeMap::from([(ROOT, DirEntries::default())]),
             files: BTreeMap::new(),
             changes: Vec::new(),
             next_id: 1,
@@ -84,7 +84,7 @@ impl Tree {
     /// Creates an empty file.
     pub(super) fn create(&mut self, path: &Path) -> io::Result<NodeId> {
         let (dir, name) = self.resolve_parent(path)?;
-        if self.dirs[&dir].now.contains_key(&name) {
+        if self.dirs[&dir].current.contains_key(&name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         let id = self.allocate_id();
@@ -105,7 +105,7 @@ impl Tree {
             Err(_) => self.resolve_parent(path)?,
         };
         let id = self.allocate_id();
-        self.dirs.insert(id, Names::default());
+        self.dirs.insert(id, DirEntries::default());
         self.change(vec![Edit {
             dir,
             name,
@@ -115,7 +115,7 @@ impl Tree {
     }
 
     pub(super) fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        let names = &self.dirs[&self.dir(path)?].now;
+        let names = &self.dirs[&self.dir(path)?].current;
         let entry = |(name, entry): (&String, &Entry)| DirEntry {
             name: name.clone(),
             is_dir: matches!(entry, Entry::Dir(_)),
@@ -127,7 +127,7 @@ impl Tree {
         let entry = self.find(from)?;
         let (from_dir, from_name) = self.resolve_parent(from)?;
         let (to_dir, to_name) = self.resolve_parent(to)?;
-        if let Some(Entry::Dir(_)) = self.dirs[&to_dir].now.get(&to_name) {
+        if let Some(Entry::Dir(_)) = self.dirs[&to_dir].current.get(&to_name) {
             return Err(io::ErrorKind::IsADirectory.into());
         }
         self.change(vec![
@@ -158,7 +158,7 @@ impl Tree {
 
     /// Removes an empty directory.
     pub(super) fn remove_dir(&mut self, path: &Path) -> io::Result<()> {
-        if !self.dirs[&self.dir(path)?].now.is_empty() {
+        if !self.dirs[&self.dir(path)?].current.is_empty() {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
         let (dir, name) = self.resolve_parent(path)?;
@@ -205,7 +205,7 @@ impl Tree {
 
     /// Bytes that all named files take on the device.
     pub(super) fn allocated(&self) -> u64 {
-        let files = self.dirs.values().flat_map(|names| names.now.values());
+        let files = self.dirs.values().flat_map(|names| names.current.values());
         files
             .map(|entry| match entry {
                 Entry::File(id) => self.files[id].allocated(),
@@ -246,8 +246,8 @@ impl Tree {
         let mut open = vec![ROOT];
         while let Some(id) = open.pop() {
             let mut names = self.dirs[&id].clone();
-            names.now.clone_from(&names.durable);
-            for entry in names.now.values() {
+            names.current.clone_from(&names.durable);
+            for entry in names.current.values() {
                 match *entry {
                     Entry::Dir(child) => open.push(child),
                     Entry::File(file) => {
@@ -265,7 +265,11 @@ impl Tree {
 
     fn change(&mut self, change: Change) {
         for Edit { dir, name, entry } in &change {
-            let names = &mut self.dirs.get_mut(dir).expect("the directory was found").now;
+            let names = &mut self
+                .dirs
+                .get_mut(dir)
+                .expect("the directory was found")
+                .current;
             set(names, name, *entry);
         }
         self.changes.push(change);
@@ -303,7 +307,7 @@ impl Tree {
             let Entry::Dir(id) = at else {
                 return Err(io::ErrorKind::NotADirectory.into());
             };
-            let names = &self.dirs[&id].now;
+            let names = &self.dirs[&id].current;
             let found = name.to_str().and_then(|name| names.get(name));
             at = *found.ok_or(io::ErrorKind::NotFound)?;
         }

@@ -41,8 +41,8 @@ fn confirmed_writes_survive_a_crash_at_every_point() {
         let disk = MemoryDisk::new(1);
         disk.crash_after(point);
         let confirmed = Rc::new(RefCell::new(0));
-        let ended = LocalTasks::new(1).block_on(workload(disk.clone(), Rc::clone(&confirmed)));
-        assert!(ended.is_err() && disk.is_crashed());
+        let result = LocalTasks::new(1).block_on(workload(disk.clone(), Rc::clone(&confirmed)));
+        assert!(result.is_err() && disk.is_crashed());
         let after = disk.crash(&mut fastrand::Rng::with_seed(point));
         let content = after.content(Path::new("/log/file")).unwrap_or_default();
         for block in 0..usize::from(*confirmed.borrow()) {
@@ -75,9 +75,9 @@ fn planned_faults_fire_once_on_schedule() {
         let file = disk.open(Path::new("/file"), DURABLE).await.unwrap();
         disk.fail(Operation::Write, 1);
         file.write_at(&page(&disk, 1), 0).await.unwrap();
-        let failed = file.write_at(&page(&disk, 2), 0).await.unwrap_err();
+        let error = file.write_at(&page(&disk, 2), 0).await.unwrap_err();
         assert_eq!(
-            (failed.operation, failed.source.raw_os_error()),
+            (error.operation, error.source.raw_os_error()),
             ("write", Some(5))
         );
         let found = file.read_at(0, BLOCK_LEN).await.unwrap();

@@ -5,7 +5,7 @@
 
 use super::{Recovery, ReplayState};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
-use crate::files::Use;
+use crate::files::AccessMode;
 use crate::footer::{Footer, Trailer};
 use crate::layout::CHECKPOINT_FILE;
 use crate::log::Log;
@@ -29,7 +29,7 @@ impl<D: Disk> Log<D> {
     pub async fn checkpoint(&self) -> Result<(), DiskError> {
         let _guards = (
             self.shared.device_gate.enter().await,
-            self.shared.ahead.enter().await,
+            self.shared.prealloc_gate.enter().await,
         );
         let (base, len, end) = {
             let mut state = self.shared.state.borrow_mut();
@@ -48,8 +48,8 @@ impl<D: Disk> Log<D> {
             let len = last.data_end.plus(FRAME_HEADER_LEN).block_ceil().0;
             let end = (len > MIN_SEGMENT_LEN).then(|| {
                 let index = last.index.as_deref().cloned().unwrap_or_default();
-                let closing = SegmentEndState::new(&state.epochs, &state.producers);
-                SegmentEnd::new(&last, index, &closing, state.clock, state.seed)
+                let end_state = SegmentEndState::new(&state.epochs, &state.producers);
+                SegmentEnd::new(&last, index, &end_state, state.clock, state.seed)
             });
             (last.base, len, end)
         };
@@ -63,7 +63,7 @@ impl<D: Disk> Log<D> {
             return file.write_at(&storage.page_of(end.bytes()), 0).await;
         }
         // A scan also reads the space that was prepared for further writes.
-        let file = self.file(base, Use::WriteOnSync).await?;
+        let file = self.file(base, AccessMode::WriteOnSync).await?;
         if file.len().await? > MIN_SEGMENT_LEN {
             file.truncate(len).await?;
             self.shared.state.borrow_mut().space = Space::of_file(len);

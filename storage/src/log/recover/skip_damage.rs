@@ -150,8 +150,8 @@ impl<D: Disk> Recovery<'_, D> {
             Role::Inner { next_base } => Some(next_base),
             Role::Last => None,
         };
-        let has_more = end.is_some_and(|end| finding.expected >= end);
-        if decide(&finding) != Decision::Reject || has_more {
+        let is_complete = end.is_some_and(|end| finding.expected >= end);
+        if decide(&finding) != Decision::Reject || is_complete {
             return Ok(None);
         }
         let scanner = &scanned.scanner;
@@ -189,7 +189,7 @@ impl<D: Disk> Recovery<'_, D> {
                 segment: base,
                 position: bytes.start,
                 bytes: bytes.end.since(bytes.start) as u64,
-                skipped: self.now,
+                skipped_at: self.now,
             };
             self.record_lost(lost).await?;
         }
@@ -239,15 +239,15 @@ impl<D: Disk> Recovery<'_, D> {
                 let _ = disk.remove_file(&path).await;
                 Ok(())
             }
-            done => done,
+            result => result,
         }
     }
 
     async fn record_lost(&mut self, lost: LostRange) -> Result<(), DiskError> {
         let start = self.start.log_start;
         self.lost.retain(|existing| {
-            let is_same = existing.from < lost.to && lost.from < existing.to;
-            existing.to > start && !is_same
+            let overlaps = existing.from < lost.to && lost.from < existing.to;
+            existing.to > start && !overlaps
         });
         self.lost.push(lost);
         self.lost.sort_unstable_by_key(|lost| lost.from);

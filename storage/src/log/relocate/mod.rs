@@ -18,7 +18,7 @@ use copy::LogCopy;
 pub use copy::MoveProgress;
 use millrace_model::LogId;
 use pause::Pause;
-pub(super) use pause::Writes;
+pub(super) use pause::PauseState;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -32,7 +32,7 @@ pub struct LogMove<D: Disk> {
 
 /// A move whose logs are not written until it is dropped.
 pub struct PausedMove<D: Disk> {
-    moving: LogMove<D>,
+    log_move: LogMove<D>,
     _pauses: Vec<Pause<D>>,
 }
 
@@ -58,7 +58,7 @@ impl<D: Disk> LogMove<D> {
     /// If the log is in the target directory.
     pub async fn add(&mut self, log: &Log<D>) -> Result<(), ChangeError> {
         // After a failed commit, the earlier copy may be the one that the placement names.
-        log.is_read_only()?;
+        log.check_writable()?;
         let target = &self.target.shared;
         assert!(
             log.shared.storage.root != target.root,
@@ -86,16 +86,16 @@ impl<D: Disk> LogMove<D> {
         for index in 0..self.copies.len() {
             let (total, copy) = (self.progress(), &mut self.copies[index]);
             let before = copy.progress();
-            let mut throttle = async |len, now: MoveProgress| {
+            let mut throttle = async |len, current: MoveProgress| {
                 let progress = MoveProgress {
-                    copied_bytes: total.copied_bytes - before.copied_bytes + now.copied_bytes,
+                    copied_bytes: total.copied_bytes - before.copied_bytes + current.copied_bytes,
                     remaining_bytes: total.remaining_bytes - before.remaining_bytes
-                        + now.remaining_bytes,
-                    offset_lag: total.offset_lag - before.offset_lag + now.offset_lag,
+                        + current.remaining_bytes,
+                    offset_lag: total.offset_lag - before.offset_lag + current.offset_lag,
                 };
                 throttle(len, progress).await
             };
-            copy.log.is_read_only()?;
+            copy.log.check_writable()?;
             if copy
                 .copy_segments(Position::block_floor, &mut throttle)
                 .await?
@@ -130,7 +130,7 @@ impl<D: Disk> LogMove<D> {
             pauses.push(Pause::begin(&copy.log).await?);
         }
         Ok(PausedMove {
-            moving: self,
+            log_move: self,
             _pauses: pauses,
         })
     }
@@ -152,8 +152,8 @@ impl<D: Disk> PausedMove<D> {
     /// # Errors
     /// [`DiskError`]; the logs continue in their source directory.
     pub async fn copy_rest(mut self) -> Result<CopiedMove<D>, DiskError> {
-        let target = Rc::clone(&self.moving.target.shared);
-        for copy in &mut self.moving.copies {
+        let target = Rc::clone(&self.log_move.target.shared);
+        for copy in &mut self.log_move.copies {
             let mut unthrottled = async |_, _| ControlFlow::Continue(());
             let _ = copy
                 .copy_segments(Position::block_ceil, &mut unthrottled)
@@ -178,7 +178,7 @@ impl<D: Disk> CopiedMove<D> {
     /// The error of `record`. Either directory may be named then, so the logs become read-only, and
     /// both copies must stay until the next start.
     pub async fn commit<E>(self, record: impl Future<Output = Result<(), E>>) -> Result<(), E> {
-        let copies = &self.0.moving.copies;
+        let copies = &self.0.log_move.copies;
         if is_planted(Planted::MoveRemovesSourceFirst) {
             for LogCopy { log, .. } in copies {
                 let _ = log
@@ -206,7 +206,7 @@ impl<D: Disk> Log<D> {
     fn switch_storage(&self, copy: &LogCopy<D>) {
         let (shared, target, id) = (&self.shared, &copy.target, self.id());
         // With new keys, a reader that is opening a source file discards it and retries.
-        let number = shared.number.replace(target.number());
+        let number = shared.number.replace(target.next_instance_number());
         shared.storage.files.close_log(number);
         shared.storage.cache.evict_log(number);
         shared.forget_spares();
@@ -219,7 +219,9 @@ impl<D: Disk> Log<D> {
         shared.dir.switch(log_dir(&target.root, id), PartialEq::eq);
         let mut state = shared.state.borrow_mut();
         let (generation, in_log) = (state.generation, state.appender.in_log());
-        state.mark = target.journal().map(|it| it.opened(id, generation, in_log));
+        state.journal_progress = target
+            .journal()
+            .map(|it| it.mark_opened(id, generation, in_log));
         state.space = Space::of_file(copy.last_len());
     }
 }

@@ -8,7 +8,7 @@ use crate::{ChangeError, Latch};
 
 /// The state of a log's writes. The journal is used only while they are running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Writes {
+pub(crate) enum PauseState {
     Running,
     /// The writer stops once the log's files have everything that was given to the journal.
     Pausing,
@@ -19,35 +19,35 @@ pub(crate) enum Writes {
 /// Keeps the files unchanged until it is dropped.
 pub(super) struct Pause<D: Disk> {
     log: Log<D>,
-    gates: Vec<GateGuard>,
+    guards: Vec<GateGuard>,
 }
 
 impl<D: Disk> Pause<D> {
     /// Waits until the files contain every durable frame and no task changes them.
     pub(super) async fn begin(log: &Log<D>) -> Result<Self, ChangeError> {
-        let (shared, gates) = (&log.shared, vec![log.without_compaction().await]);
+        let (shared, guards) = (&log.shared, vec![log.without_compaction().await]);
         let mut pause = Self {
             log: log.clone(),
-            gates,
+            guards,
         };
-        shared.state.borrow_mut().writes = Writes::Pausing;
+        shared.state.borrow_mut().writes = PauseState::Pausing;
         if let Some(journal) = shared.storage.journal() {
             journal.dequeue(log);
         }
         // A busy writer never releases the gate.
         let parked = async {
-            while shared.state.borrow().writes != Writes::Parked {
+            while shared.state.borrow().writes != PauseState::Parked {
                 log.changed().await;
             }
         };
-        let entered = async { pause.gates.push(shared.device_gate.enter().await) };
+        let entered = async { pause.guards.push(shared.device_gate.enter().await) };
         either(parked, entered).await;
         while log.depends_on_journal() && !log.is_latched() {
             log.drain_up_to(1, LastBlock::Write).await;
         }
-        pause.gates.push(shared.ahead.enter().await);
-        pause.gates.push(shared.changes.enter().await);
-        log.is_read_only()?;
+        pause.guards.push(shared.prealloc_gate.enter().await);
+        pause.guards.push(shared.changes_gate.enter().await);
+        log.check_writable()?;
         match log.depends_on_journal() {
             true => Err(Latch::Full.into()),
             false => Ok(pause),
@@ -58,8 +58,8 @@ impl<D: Disk> Pause<D> {
 impl<D: Disk> Drop for Pause<D> {
     fn drop(&mut self) {
         let shared = &self.log.shared;
-        shared.state.borrow_mut().writes = Writes::Running;
-        self.gates.clear();
+        shared.state.borrow_mut().writes = PauseState::Running;
+        self.guards.clear();
         if shared.state.borrow().has_unwritable_frames() && !shared.device_gate.is_locked() {
             self.log.roll_back();
         }
@@ -70,15 +70,15 @@ impl<D: Disk> Drop for Pause<D> {
 impl<D: Disk> Log<D> {
     /// Whether the writer must call [`Log::park_writer`] before its next write.
     pub(in crate::log) fn must_park(&self) -> bool {
-        self.shared.state.borrow().writes != Writes::Running && !self.depends_on_journal()
+        self.shared.state.borrow().writes != PauseState::Running && !self.depends_on_journal()
     }
 
     /// Waits until the pause ends. The caller holds the device gate.
     pub(in crate::log) async fn park_writer(&self) {
         while self.must_park() {
-            self.shared.state.borrow_mut().writes = Writes::Parked;
+            self.shared.state.borrow_mut().writes = PauseState::Parked;
             self.shared.watch.notify();
-            while self.shared.state.borrow().writes == Writes::Parked {
+            while self.shared.state.borrow().writes == PauseState::Parked {
                 self.changed().await;
             }
         }

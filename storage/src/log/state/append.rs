@@ -19,21 +19,21 @@ impl<D: Disk> State<D> {
     pub(crate) fn append(
         &mut self,
         now: Timestamp,
-        sent: ProducerInput<'_>,
-        terms: TransactionMode,
+        input: ProducerInput<'_>,
+        mode: TransactionMode,
     ) -> Result<Appended, AppendError> {
         self.advance_clock(now);
-        let len = sent.frame_len();
+        let len = input.frame_len();
         self.admit(len)?;
         if self.is_roll_due(len) {
-            let result = self.validate(len, sent, terms);
+            let result = self.validate(len, input, mode);
             self.appender.unstage();
             if let Some(appended) = result? {
                 return Ok(appended);
             }
             self.close_segment();
         }
-        let accepted = self.accept(len, sent, terms);
+        let accepted = self.accept(len, input, mode);
         self.appender.unstage();
         if self.latch == Some(Latch::Full) && accepted.as_ref().is_ok_and(|a| !a.duplicate) {
             self.latch = None;
@@ -71,12 +71,12 @@ impl<D: Disk> State<D> {
     fn validate(
         &mut self,
         len: usize,
-        sent: ProducerInput<'_>,
-        terms: TransactionMode,
+        input: ProducerInput<'_>,
+        mode: TransactionMode,
     ) -> Result<Option<Appended>, AppendError> {
         let buffer = self.appender.stage(len);
-        let frame = sent.check(buffer, self.seed, &self.produce_limits, self.clock, terms)?;
-        find_duplicate(&self.producers, &self.producer_share, &frame, terms)
+        let frame = input.check(buffer, self.seed, &self.produce_limits, self.clock, mode)?;
+        find_duplicate(&self.producers, &self.producer_share, &frame, mode)
     }
 
     pub(in crate::log) fn is_roll_due(&self, len: usize) -> bool {
@@ -128,20 +128,20 @@ impl<D: Disk> State<D> {
     fn accept(
         &mut self,
         len: usize,
-        sent: ProducerInput<'_>,
-        terms: TransactionMode,
+        input: ProducerInput<'_>,
+        mode: TransactionMode,
     ) -> Result<Appended, AppendError> {
         let position = self.appender.accepted().clone();
         let buffer = self.appender.stage(len);
-        let frame = sent.check(buffer, self.seed, &self.produce_limits, self.clock, terms)?;
+        let frame = input.check(buffer, self.seed, &self.produce_limits, self.clock, mode)?;
         if let Some(duplicate) =
-            find_duplicate(&self.producers, &self.producer_share, &frame, terms)?
+            find_duplicate(&self.producers, &self.producer_share, &frame, mode)?
         {
             return Ok(duplicate);
         }
         let frame =
             FrameSummary::from_frame(&frame.assign(position.offset, self.epoch, self.clock));
-        self.take(&frame);
+        self.accept_staged(&frame);
         Ok(Appended {
             base_offset: frame.base,
             next_offset: frame.next,
@@ -165,7 +165,7 @@ impl<D: Disk> State<D> {
             let accepted = self.accept_replica(len, |buffer| frames.copy(buffer));
             self.appender.unstage();
             accepted?;
-            frames.pass(len);
+            frames.advance(len);
         }
         if self.latch == Some(Latch::Full) {
             self.latch = None;
@@ -199,7 +199,7 @@ impl<D: Disk> State<D> {
         {
             self.tiering.copied_compacted_end = frame.next;
         }
-        self.take(frame);
+        self.accept_staged(frame);
         // A copy meets years of producers within seconds, and a segment's footer has them all.
         if self.producers.len() > EAGER_EXPIRY_PRODUCERS {
             self.expire_producers();
@@ -230,28 +230,29 @@ impl<D: Disk> State<D> {
     }
 
     /// Accepts the staged frame.
-    pub(in crate::log) fn take(&mut self, frame: &FrameSummary) {
-        let position = self.appender.accepted().segment;
-        let placed = self.appender.commit(frame.len, frame.next);
-        self.record_boundary(frame, placed);
+    pub(in crate::log) fn accept_staged(&mut self, frame: &FrameSummary) {
+        let segment_base = self.appender.accepted().segment;
+        let placement = self.appender.commit(frame.len, frame.next);
+        self.record_boundary(frame, placement);
         if self
             .segments
             .back()
-            .is_none_or(|last| last.base != position)
+            .is_none_or(|last| last.base != segment_base)
         {
-            self.segments.push_back(Segment::new(position, self.clock));
+            self.segments
+                .push_back(Segment::new(segment_base, self.clock));
         }
         let segment = self
             .segments
             .back_mut()
             .expect("a missing entry was just pushed");
-        if let Some(at) = placed.write_at {
+        if let Some(at) = placement.write_at {
             segment.add_write(at);
             self.buffered_since = self.last_now;
         }
-        segment.add_frame(placed.frame_at, frame);
+        segment.add_frame(placement.frame_at, frame);
         self.epochs.assign(frame.epoch, frame.base);
-        if let Some(aborted) = self.producers.follow(frame) {
+        if let Some(aborted) = self.producers.apply_frame(frame) {
             segment.add_aborted(aborted);
         }
         self.producer_share.set(self.producers.len());
@@ -269,18 +270,18 @@ fn find_duplicate(
     producers: &Producers,
     share: &ProducerShare,
     frame: &ProducedFrame<'_>,
-    terms: TransactionMode,
+    mode: TransactionMode,
 ) -> Result<Option<Appended>, AppendError> {
     let Some(batch) = FrameSummary::producer_of(frame.batch()) else {
         return Ok(None);
     };
-    Ok(match producers.check(&batch, terms.guard())? {
+    Ok(match producers.check(&batch, mode.guard())? {
         Verdict::Append if producers.contains(batch.id) => None,
         Verdict::Append => share.admit(batch.id).map(|()| None)?,
         Verdict::Duplicate(original) => Some(Appended {
             base_offset: original.base,
             next_offset: original.next,
-            append_timestamp: original.appended,
+            append_timestamp: original.appended_at,
             duplicate: true,
             producer: Some(batch.stamp()),
         }),

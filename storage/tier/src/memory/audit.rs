@@ -17,7 +17,7 @@ pub struct Audit {
     /// The frames of each data object, in offset order.
     pub frames: Vec<Bytes>,
     /// The data objects and pages that the head lists, directly or through pages.
-    pub named: BTreeSet<ObjectId>,
+    pub listed: BTreeSet<ObjectId>,
     /// The keys of the objects that are neither listed nor in the trash.
     pub orphans: Vec<String>,
 }
@@ -41,14 +41,14 @@ impl MemoryBucket {
         for entry in head.iter().flat_map(|head| &head.entries) {
             self.visit(log, entry, &mut audit)?;
         }
-        let mut known: BTreeSet<_> = audit.named.iter().map(|id| id.key(log)).collect();
+        let mut known: BTreeSet<_> = audit.listed.iter().map(|id| id.key(log)).collect();
         known.insert(keys::head(log));
         let mut unvisited = head
             .as_ref()
             .map_or_else(Vec::new, |head| head.trash.clone());
         while let Some(trash) = unvisited.pop() {
             let key = trash.id.key(log);
-            if audit.named.contains(&trash.id) {
+            if audit.listed.contains(&trash.id) {
                 return Err(format!("{key} is both listed and in the trash"));
             }
             if trash.with_children
@@ -75,7 +75,7 @@ impl MemoryBucket {
             .object(&key)
             .ok_or_else(|| format!("{key} is listed but missing"))?;
         let damaged = |error| format!("{key}: {error}");
-        audit.named.insert(entry.id);
+        audit.listed.insert(entry.id);
         if !entry.is_page() {
             audit
                 .frames

@@ -98,18 +98,18 @@ impl Store {
             "" => String::new(),
             directory => format!("{directory}/"),
         };
-        let mut listed = Listing::default();
+        let mut listing = Listing::default();
         let keys = self.objects.range(prefix.clone()..);
         for name in keys.map_while(|(key, _)| key.strip_prefix(&prefix)) {
             match name.split_once('/') {
-                Some((directory, _)) => listed.directories.push(directory.to_owned()),
-                None => listed.objects.push(name.to_owned()),
+                Some((directory, _)) => listing.directories.push(directory.to_owned()),
+                None => listing.objects.push(name.to_owned()),
             }
         }
-        listed.directories.dedup();
-        self.rng.shuffle(&mut listed.directories);
-        self.rng.shuffle(&mut listed.objects);
-        Ok(listed)
+        listing.directories.dedup();
+        self.rng.shuffle(&mut listing.directories);
+        self.rng.shuffle(&mut listing.objects);
+        Ok(listing)
     }
 
     pub(super) fn delete(&mut self, keys: Vec<String>) -> Result<(), BucketError> {

@@ -19,7 +19,7 @@ use crate::swap::{begin_term, swap};
 use crate::{Bucket, ChangeAuthor, Head, ObjectId, Owner, TierError, Version, keys};
 
 pub use expiry::Retention;
-pub use objects::Uploaded;
+pub use objects::UploadedObject;
 
 /// The number of entries in a new page, which makes it 16 KiB.
 const PAGE_ENTRIES: usize = 256;

@@ -18,7 +18,7 @@ const TRASH_FOR_FAILURES: usize = 256;
 
 /// A data object that the bucket has confirmed.
 #[derive(Clone, Debug)]
-pub struct Uploaded {
+pub struct UploadedObject {
     entry: Entry,
     epochs: LeaderEpochs,
 }
@@ -59,7 +59,7 @@ impl Writer {
         &mut self,
         bucket: &dyn Bucket,
         object: DataObject,
-    ) -> impl Future<Output = Result<Uploaded, TierError>> + use<> {
+    ) -> impl Future<Output = Result<UploadedObject, TierError>> + use<> {
         let DataObject {
             mut entry,
             epochs,
@@ -70,7 +70,7 @@ impl Writer {
         async move {
             match put.await {
                 Err(error) if !is_planted(Planted::HeadBeforeObject) => Err(error.into()),
-                _ => Ok(Uploaded { entry, epochs }),
+                _ => Ok(UploadedObject { entry, epochs }),
             }
         }
     }
@@ -83,7 +83,7 @@ impl Writer {
     pub async fn replace(
         &mut self,
         bucket: &dyn Bucket,
-        objects: &[Uploaded],
+        objects: &[UploadedObject],
     ) -> Result<(), TierError> {
         let Head {
             log_start,

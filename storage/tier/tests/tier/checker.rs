@@ -18,7 +18,7 @@ pub(crate) fn ensure(condition: bool, violation: &str) -> Result<(), String> {
 #[derive(Default)]
 pub(crate) struct Checker {
     pub(crate) head: Head,
-    named: BTreeSet<ObjectId>,
+    listed: BTreeSet<ObjectId>,
     /// The keys, the head and the number of writes at the last audit.
     objects: (Vec<String>, Option<Bytes>, u64),
 }
@@ -69,8 +69,8 @@ impl Checker {
         )?;
         ensure(
             audit
-                .named
-                .difference(&self.named)
+                .listed
+                .difference(&self.listed)
                 .all(|id| id.term == head.term),
             "T4: the head adopted another term's object",
         )?;
@@ -78,7 +78,7 @@ impl Checker {
             (old.log_start.0..=expired).contains(&offsets.start),
             "T5: the log start offset is wrong",
         )?;
-        (self.head, self.named) = (head, audit.named);
+        (self.head, self.listed) = (head, audit.listed);
         Ok(())
     }
 }

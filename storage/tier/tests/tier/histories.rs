@@ -262,7 +262,7 @@ impl World {
         block_on(clean).map_err(|error| error.to_string())?;
         self.check()?;
         ensure(
-            bucket.keys().len() == bucket.audit(LOG)?.named.len() + 1,
+            bucket.keys().len() == bucket.audit(LOG)?.listed.len() + 1,
             "an orphan remains",
         )?;
         check_lookups(bucket, &self.checker.head)

@@ -52,9 +52,9 @@ fn a_crash_at_any_request_loses_nothing_and_leaves_no_orphan() {
 #[test]
 fn a_fenced_leader_cannot_commit() {
     let (bucket, mut old) = filled(4);
-    let frozen = old.upload(&bucket, object(4..8));
+    let delayed_upload = old.upload(&bucket, object(4..8));
     let new = leader(&bucket, 2);
-    let uploaded = block_on(frozen).unwrap();
+    let uploaded = block_on(delayed_upload).unwrap();
     block_on(old.replace(&bucket, &[uploaded])).unwrap();
     assert_eq!(
         block_on(old.commit(&bucket, NOW)),
@@ -207,7 +207,7 @@ fn a_damaged_page_stops_the_sweep_but_not_expiry() {
 fn only_a_later_generation_takes_a_partition_over() {
     let (bucket, mut old) = filled(4);
     let foreign = Owner {
-        founding: [9; 16],
+        founding_id: [9; 16],
         generation: 1,
     };
     assert_eq!(

@@ -83,7 +83,7 @@ pub(crate) fn object(offsets: Range<u64>) -> DataObject {
 
 pub(crate) fn owner(generation: u64) -> Owner {
     Owner {
-        founding: [generation as u8; 16],
+        founding_id: [generation as u8; 16],
         generation,
     }
 }

@@ -18,7 +18,7 @@ use super::output::{Output, table};
 const WILDCARD: &str = "*";
 
 /// The principal prefix for users.
-const USER: &str = "User:";
+const USER_PREFIX: &str = "User:";
 
 /// The filter pattern type that matches all rules applying to a name.
 const MATCH: i8 = 2;
@@ -133,7 +133,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     match command {
         AclCommand::Add(rules) => {
-            let rules = rules.all();
+            let rules = rules.access_rules();
             let added = client.exchange_access_rules(Vec::new(), rules.clone());
             added.await.map_err(|error| failure(&error))?;
             show("added", &rules, output)
@@ -141,11 +141,11 @@ pub(super) async fn run(
         AclCommand::List { user, resource } => {
             let filter = RuleFilter {
                 principal: user.as_deref().map(principal),
-                ..resource.map_or_else(RuleFilter::default, |it| it.applying())
+                ..resource.map_or_else(RuleFilter::default, |it| it.into_filter())
             };
             let response = client.access_rules(filter).await;
             let response = response.map_err(|error| failure(&error))?;
-            output.result(&rows(&response), |rows| listed(rows, &response))
+            output.result(&rows(&response), |rows| format_table(rows, &response))
         }
         AclCommand::Remove { rules } => {
             let removed = client.exchange_access_rules(rules.filters(), Vec::new());
@@ -239,9 +239,9 @@ fn commands(decision: &Explained) -> Vec<String> {
         .collect()
 }
 
-fn show(done: &'static str, rules: &[AccessRule], output: &Output) -> Result<(), Failure> {
+fn show(action: &'static str, rules: &[AccessRule], output: &Output) -> Result<(), Failure> {
     output.result(&rows(rules), |_| {
-        let line = |rule: &AccessRule| format!("{done}: {}\n", RuleArguments(rule));
+        let line = |rule: &AccessRule| format!("{action}: {}\n", RuleArguments(rule));
         rules.iter().map(line).collect()
     })
 }
@@ -263,7 +263,7 @@ fn unknown() -> String {
     "unknown".to_owned()
 }
 
-fn listed(rows: &[Row], rules: &[AccessRule]) -> String {
+fn format_table(rows: &[Row], rules: &[AccessRule]) -> String {
     let heading = ["USER", "MAY", "OPERATION", "RESOURCE", "FROM"].map(String::from);
     let cells = rows.iter().zip(rules).map(|(row, rule)| {
         let verb = if allows(rule) { "may" } else { "may not" };
@@ -287,7 +287,7 @@ fn allows(rule: &AccessRule) -> bool {
 }
 
 impl Rules {
-    fn all(&self) -> Vec<AccessRule> {
+    fn access_rules(&self) -> Vec<AccessRule> {
         let permission = match self.deny {
             true => Permission::Deny,
             false => Permission::Allow,
@@ -333,7 +333,7 @@ impl RemovedRules {
             operation: rule.operation,
             permission: rule.permission,
         };
-        rules.all().into_iter().map(exact_filter).collect()
+        rules.access_rules().into_iter().map(exact_filter).collect()
     }
 }
 
@@ -347,7 +347,7 @@ impl Resource {
     }
 
     /// Returns a filter for the rules that apply to this resource.
-    fn applying(self) -> RuleFilter {
+    fn into_filter(self) -> RuleFilter {
         let pattern = match self.pattern {
             PatternType::Literal => MATCH,
             PatternType::Prefixed => PatternType::Prefixed.number(),
@@ -411,14 +411,14 @@ pub(super) fn shell_quote(text: &str) -> String {
 
 /// Converts a user name to a principal.
 fn principal(user: &str) -> String {
-    match user.starts_with(USER) {
+    match user.starts_with(USER_PREFIX) {
         true => user.to_owned(),
-        false => format!("{USER}{user}"),
+        false => format!("{USER_PREFIX}{user}"),
     }
 }
 
 fn user_of(principal: &str) -> &str {
-    principal.strip_prefix(USER).unwrap_or(principal)
+    principal.strip_prefix(USER_PREFIX).unwrap_or(principal)
 }
 
 /// Converts an operation's name to kebab case, such as `describe-configs`.
@@ -503,7 +503,7 @@ mod tests {
     #[test]
     fn an_acl_is_created_per_operation_and_resource() {
         let line = "add alice read,write topic:orders group:readers";
-        let rules = Line::parse_from(line.split(' ')).rules.all();
+        let rules = Line::parse_from(line.split(' ')).rules.access_rules();
         let written = rules.iter().map(|rule| RuleArguments(rule).to_string());
         assert_eq!(
             written.collect::<Vec<_>>(),

@@ -119,17 +119,17 @@ struct Broker {
 
 pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
     let nodes: BTreeSet<u32> = certs.nodes.iter().copied().collect();
-    if let Some(unknown_host) = certs
+    if let Some(unknown_node) = certs
         .hosts
         .iter()
         .filter_map(|host| host.node)
         .find(|node| !nodes.contains(node))
     {
         return Err(Failure::usage(format!(
-            "--host names broker {unknown_host}, which is not in --nodes"
+            "--host names broker {unknown_node}, which is not in --nodes"
         )));
     }
-    let joins = match (CertificateAuthority::exists(&certs.dir), certs.cluster_id) {
+    let voter_choice = match (CertificateAuthority::exists(&certs.dir), certs.cluster_id) {
         (true, _) => VoterChoice::Existing,
         (false, Some(_)) => VoterChoice::First,
         (false, None) => VoterChoice::AllNew,
@@ -148,13 +148,13 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
             .hosts
             .iter()
             .filter(|host| host.node.is_none_or(|host_node| host_node == node));
-        let terms = CertificateSpec {
+        let spec = CertificateSpec {
             hosts: hosts.map(|host| host.name_of(node)).collect(),
             days: certs.days,
         };
         let created = match certs.renew {
-            true => ca.renew(BrokerId(node), &terms),
-            false => ca.issue(BrokerId(node), &terms),
+            true => ca.renew(BrokerId(node), &spec),
+            false => ca.issue(BrokerId(node), &spec),
         };
         brokers.push(broker_summary(created.map_err(|error| to_failure(&error))?));
     }
@@ -164,10 +164,10 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
             certificate: ca.file(),
             key: ca.key_file(),
         },
-        voters: joins.voters(&brokers),
+        voters: voter_choice.voters(&brokers),
         brokers,
     };
-    output.result(&created, |created| text(created, joins))
+    output.result(&created, |created| text(created, voter_choice))
 }
 
 /// The brokers that the new brokers should list as quorum voters. Listing a broker that has not
@@ -209,7 +209,7 @@ fn to_failure(error: &CertificateError) -> Failure {
 }
 
 fn broker_summary(created: BrokerCertificate) -> Broker {
-    let (year, month, day) = created.until;
+    let (year, month, day) = created.valid_until;
     Broker {
         id: created.name.broker.0,
         name: created.name.to_string(),
@@ -219,13 +219,13 @@ fn broker_summary(created: BrokerCertificate) -> Broker {
     }
 }
 
-fn text(created: &CertificateReport, joins: VoterChoice) -> String {
+fn text(report: &CertificateReport, voter_choice: VoterChoice) -> String {
     let mut rows = vec![
         ["BROKER", "CERTIFICATE", "KEY", "UNTIL"]
             .map(String::from)
             .to_vec(),
     ];
-    rows.extend(created.brokers.iter().map(|broker| {
+    rows.extend(report.brokers.iter().map(|broker| {
         let (certificate, key) = (broker.certificate.display(), broker.key.display());
         vec![
             broker.id.to_string(),
@@ -234,8 +234,8 @@ fn text(created: &CertificateReport, joins: VoterChoice) -> String {
             broker.until.clone(),
         ]
     }));
-    let (voters, explanation) = (&created.voters, joins.explanation());
-    let settings = created.brokers.first().map_or_else(String::new, |first| {
+    let (voters, explanation) = (&report.voters, voter_choice.explanation());
+    let settings = report.brokers.first().map_or_else(String::new, |first| {
         format!(
             "\nSettings for broker {} (the other brokers are similar):\n\
              \x20 node.id = {}\n\
@@ -246,20 +246,20 @@ fn text(created: &CertificateReport, joins: VoterChoice) -> String {
              \x20 tls.ca.file = \"{}\"\n",
             first.id,
             first.id,
-            created.cluster_id,
+            report.cluster_id,
             voters,
             first.certificate.display(),
             first.key.display(),
-            created.authority.certificate.display(),
+            report.authority.certificate.display(),
         )
     });
     format!(
         "cluster {}\n{}\nThe CA certificate is {}. Store its key {} separately: brokers do not \
          need it, and anyone who has it can issue broker certificates.\n{settings}",
-        created.cluster_id,
+        report.cluster_id,
         table(&rows),
-        created.authority.certificate.display(),
-        created.authority.key.display(),
+        report.authority.certificate.display(),
+        report.authority.key.display(),
     )
 }
 

@@ -119,7 +119,7 @@ impl BrokerOptions {
         options.connect_timeout = options.connect_timeout.min(options.request_timeout);
         let pins = self.pins();
         let client = Client::connect_to(&self.broker, options).await;
-        let client = client.map_err(|error| self.not_connected(&error))?;
+        let client = client.map_err(|error| self.connection_failure(&error))?;
         pins.report_changes();
         Ok(client)
     }
@@ -157,8 +157,8 @@ impl BrokerOptions {
     /// Returns the currently pinned certificates.
     pub(super) fn pins(&self) -> Pins {
         match self.trust() {
-            Ok(Trust::FirstUse(file)) => Pins::of(Some(file)),
-            _ => Pins::of(None),
+            Ok(Trust::FirstUse(file)) => Pins::load(Some(file)),
+            _ => Pins::load(None),
         }
     }
 
@@ -174,7 +174,7 @@ impl BrokerOptions {
     }
 
     /// Explains a connection failure and suggests a fix. The usual cause is a wrong address.
-    fn not_connected(&self, error: &ClientError) -> Failure {
+    fn connection_failure(&self, error: &ClientError) -> Failure {
         let ClientError::Connect { broker, .. } = error else {
             return failure(error);
         };
@@ -409,15 +409,15 @@ mod tests {
         };
         let mut options = options(&["--broker", "x"]);
         options.source = Source::Environment;
-        let message = options.not_connected(&error(9000)).message;
+        let message = options.connection_failure(&error(9000)).message;
         assert!(
             message.contains("at this port. The address comes from MILLRACE_BROKER"),
             "{message}"
         );
         options.source = Source::Option;
-        let message = options.not_connected(&error(9000)).message;
+        let message = options.connection_failure(&error(9000)).message;
         assert!(message.ends_with("at this port."), "{message}");
-        let message = options.not_connected(&error(9092)).message;
+        let message = options.connection_failure(&error(9092)).message;
         assert!(
             message.contains("9092 is the Kafka port; the native port is 9644"),
             "{message}"
@@ -430,7 +430,7 @@ mod tests {
         let broker = other.local_addr().expect("the socket is bound");
         let options = options(&["--broker", "x"]);
         let reason = "no process listens at this port".into();
-        let message = options.not_connected(&ClientError::Connect { broker, reason });
+        let message = options.connection_failure(&ClientError::Connect { broker, reason });
         let message = message.message;
         assert!(
             message.contains("accepts TCP") && message.contains("quic="),

@@ -58,7 +58,7 @@ fn percent_encode(text: &str) -> String {
 
 pub(super) async fn run(
     client: &Client,
-    requested: &ConsoleLink,
+    options: &ConsoleLink,
     output: &Output,
 ) -> Result<(), Failure> {
     #[derive(Serialize)]
@@ -92,7 +92,7 @@ pub(super) async fn run(
         true => format!("{host}:{}", address.port()),
         false => address.to_string(),
     };
-    let page = requested.page.as_ref().map_or("", |Page(page)| page);
+    let page = options.page.as_ref().map_or("", |Page(page)| page);
     let link = Link {
         link: format!("{scheme}://{address}/ui/{page}"),
     };

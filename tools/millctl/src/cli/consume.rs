@@ -32,7 +32,7 @@ const WRITE_LEN: usize = 256 << 10;
 
 /// The year 2000 in Unix milliseconds. A nonexistent offset this large is probably meant as a
 /// timestamp.
-const OLDEST_TIME: Offset = Offset(946_684_800_000);
+const MIN_LIKELY_TIMESTAMP: Offset = Offset(946_684_800_000);
 
 #[derive(Debug, Args)]
 pub(super) struct Consume {
@@ -86,7 +86,7 @@ pub(super) struct Consume {
 }
 
 /// The output format of a record.
-enum Form {
+enum RecordFormat {
     Template(Template),
     Json,
 }
@@ -101,7 +101,7 @@ enum StopCondition {
 }
 
 struct Printer<'a> {
-    format: Form,
+    format: RecordFormat,
     decoder: Option<Decoder>,
     topic: &'a str,
     buffer: Vec<u8>,
@@ -159,8 +159,8 @@ pub(super) async fn run(client: &Client, consume: Consume, output: &Output) -> R
         None => Source::Standalone(Box::new(open(client, &consume, &topic).await?)),
     };
     let format = match (output.is_json(), consume.format) {
-        (true, _) => Form::Json,
-        (false, template) => Form::Template(template.unwrap_or_else(Template::value_lines)),
+        (true, _) => RecordFormat::Json,
+        (false, template) => RecordFormat::Template(template.unwrap_or_else(Template::value_lines)),
     };
     let until = if consume.follow {
         StopCondition::Interrupted
@@ -211,7 +211,7 @@ async fn open(client: &Client, consume: &Consume, topic: &Topic) -> Result<Consu
     let client = client.with_isolation_level(consume.isolation_level);
     let opened = client.consumer(options).await;
     opened.map_err(|error| match consume.from {
-        OffsetSpec::At(offset) if offset >= OLDEST_TIME => {
+        OffsetSpec::At(offset) if offset >= MIN_LIKELY_TIMESTAMP => {
             let hint = format!("; for a timestamp in milliseconds, use @{offset}");
             let failure = failure(&error);
             Failure::new(failure.exit, failure.message + &hint)
@@ -268,7 +268,7 @@ async fn print_records(
             printer.write()?;
             tokio::select! {
                 fetched = source.next(until, max, &mut records) => fetched,
-                () = interrupt.pressed() => break,
+                () = interrupt.wait() => break,
             }
         };
         match fetched {
@@ -343,8 +343,10 @@ impl Printer<'_> {
     fn print(&mut self, record: &mut ConsumerRecord) -> Result<(), Failure> {
         let schemas = self.decoder.as_mut().map(|it| it.apply(self.topic, record));
         match &self.format {
-            Form::Template(template) => template.render(self.topic, record, &mut self.buffer),
-            Form::Json => {
+            RecordFormat::Template(template) => {
+                template.render(self.topic, record, &mut self.buffer)
+            }
+            RecordFormat::Json => {
                 let record = JsonRecord::new(self.topic, record, schemas.unwrap_or_default());
                 self.buffer.extend_from_slice(json(&record).as_bytes());
                 self.buffer.push(b'\n');

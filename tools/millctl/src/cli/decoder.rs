@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use millrace_client::ConsumerRecord;
-use millrace_console::record::BySchema;
+use millrace_console::record::SchemaDecoding;
 use millrace_schema::{Error, Framed, Part, Registry};
 use serde::Serialize;
 
@@ -39,9 +39,9 @@ fn parse_url(text: &str) -> Result<String, &'static str> {
 #[derive(Default, Serialize)]
 pub(super) struct Schemas {
     #[serde(skip_serializing_if = "Option::is_none")]
-    key_schema: Option<BySchema>,
+    key_schema: Option<SchemaDecoding>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value_schema: Option<BySchema>,
+    value_schema: Option<SchemaDecoding>,
 }
 
 pub(super) struct Decoder {
@@ -90,7 +90,7 @@ impl Decoder {
         topic: &str,
         part: Part,
         record: &mut ConsumerRecord,
-    ) -> Option<BySchema> {
+    ) -> Option<SchemaDecoding> {
         let bytes = match part {
             Part::Key => record.key.as_mut()?,
             Part::Value => record.value.as_mut()?,
@@ -100,9 +100,9 @@ impl Decoder {
             .iter()
             .map(|it| (&*it.key, it.value.as_deref()));
         let framed = Framed::find(part, bytes, headers)?;
-        let mut schema = BySchema {
+        let mut schema = SchemaDecoding {
             id: framed.id.to_string(),
-            ..BySchema::default()
+            ..SchemaDecoding::default()
         };
         match self.registry.decode(topic, &framed, None) {
             Ok(decoded) => {

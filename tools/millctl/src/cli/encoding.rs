@@ -51,7 +51,7 @@ const WINDOWS_1252: [char; 32] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EncodingError {
     /// The input looks like UTF-16 but has no byte order mark.
-    MissingBom(Order),
+    MissingBom(ByteOrder),
     /// The input is UTF-32, which is not supported.
     Utf32,
     /// The input has an incomplete UTF-16 character.
@@ -60,7 +60,7 @@ pub enum EncodingError {
 
 /// The byte order of UTF-16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum ByteOrder {
     /// Little-endian.
     Little,
     /// Big-endian.
@@ -72,8 +72,8 @@ impl fmt::Display for EncodingError {
         match self {
             Self::MissingBom(order) => {
                 let name = match order {
-                    Order::Little => "utf-16le",
-                    Order::Big => "utf-16be",
+                    ByteOrder::Little => "utf-16le",
+                    ByteOrder::Big => "utf-16be",
                 };
                 write!(
                     f,
@@ -137,14 +137,14 @@ impl<R: Read> TextReader<R> {
         let mut raw = Vec::new();
         loop {
             let is_end = read_chunk(&mut self.source, &mut raw)? == 0;
-            let Some((form, mark_len)) = detect(encoding, &raw, is_end) else {
+            let Some((detected, mark_len)) = detect(encoding, &raw, is_end) else {
                 continue;
             };
-            self.encoding = form;
+            self.encoding = detected;
             raw.drain(..mark_len);
             match &mut self.encoding {
-                DetectedEncoding::Utf16(units) => {
-                    if let Err(error) = units.convert(&raw, &mut self.buffered) {
+                DetectedEncoding::Utf16(decoder) => {
+                    if let Err(error) = decoder.convert(&raw, &mut self.buffered) {
                         self.encoding = DetectedEncoding::Failed(error);
                     }
                 }
@@ -171,7 +171,7 @@ impl<R: Read> Read for TextReader<R> {
             }
             self.buffered.clear();
             self.consumed = 0;
-            let units = match &mut self.encoding {
+            let decoder = match &mut self.encoding {
                 DetectedEncoding::Unknown(_) | DetectedEncoding::Bytes => {
                     return self.source.read(buffer);
                 }
@@ -186,13 +186,13 @@ impl<R: Read> Read for TextReader<R> {
                 DetectedEncoding::Failed(error) => {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, *error));
                 }
-                DetectedEncoding::Utf16(units) => units,
+                DetectedEncoding::Utf16(decoder) => decoder,
             };
             let mut raw = Vec::new();
             let converted = match read_chunk(&mut self.source, &mut raw)? {
-                0 if units.is_at_char_boundary() => return Ok(0),
+                0 if decoder.is_at_char_boundary() => return Ok(0),
                 0 => Err(EncodingError::IncompleteCharacter),
-                _ => units.convert(&raw, &mut self.buffered),
+                _ => decoder.convert(&raw, &mut self.buffered),
             };
             if let Err(error) = converted {
                 self.encoding = DetectedEncoding::Failed(error);
@@ -228,9 +228,9 @@ fn detect(encoding: Encoding, bytes: &[u8], is_end: bool) -> Option<(DetectedEnc
     let utf16 =
         |order, mark_len| Some((DetectedEncoding::Utf16(Utf16Decoder::new(order)), mark_len));
     match encoding {
-        Encoding::Utf16Le => utf16(Order::Little, if has_bom(UTF_16_LE) { 2 } else { 0 }),
+        Encoding::Utf16Le => utf16(ByteOrder::Little, if has_bom(UTF_16_LE) { 2 } else { 0 }),
         Encoding::Windows1252 => Some((DetectedEncoding::Windows1252, 0)),
-        Encoding::Utf16Be => utf16(Order::Big, if has_bom(UTF_16_BE) { 2 } else { 0 }),
+        Encoding::Utf16Be => utf16(ByteOrder::Big, if has_bom(UTF_16_BE) { 2 } else { 0 }),
         Encoding::Auto | Encoding::Utf8 if has_bom(UTF_8) => {
             Some((DetectedEncoding::Bytes, UTF_8.len()))
         }
@@ -238,8 +238,8 @@ fn detect(encoding: Encoding, bytes: &[u8], is_end: bool) -> Option<(DetectedEnc
         Encoding::Auto if has_bom(UTF_32) => {
             Some((DetectedEncoding::Failed(EncodingError::Utf32), bytes.len()))
         }
-        Encoding::Auto if has_bom(UTF_16_LE) => utf16(Order::Little, UTF_16_LE.len()),
-        Encoding::Auto if has_bom(UTF_16_BE) => utf16(Order::Big, UTF_16_BE.len()),
+        Encoding::Auto if has_bom(UTF_16_LE) => utf16(ByteOrder::Little, UTF_16_LE.len()),
+        Encoding::Auto if has_bom(UTF_16_BE) => utf16(ByteOrder::Big, UTF_16_BE.len()),
         Encoding::Auto => Some(
             match guess_byte_order(&bytes[..bytes.len().min(SAMPLE_LEN)]) {
                 // Return none of the bytes, because they might be misinterpreted.
@@ -267,32 +267,35 @@ fn from_windows_1252(raw: &[u8], text: &mut Vec<u8>) {
 ///
 /// In Latin scripts, nearly every unit has a zero byte. Other scripts are recognized by a newline
 /// among units that are all valid characters and mostly not pairs of ASCII bytes.
-fn guess_byte_order(bytes: &[u8]) -> Option<Order> {
+fn guess_byte_order(bytes: &[u8]) -> Option<ByteOrder> {
     let count = bytes.len() / 2;
     if count < 2 {
         return None;
     }
-    [Order::Little, Order::Big].into_iter().find(|order| {
-        let units = || {
-            bytes
-                .chunks_exact(2)
-                .map(|pair| order.unit([pair[0], pair[1]]))
-        };
-        let mut characters = char::decode_utf16(units());
-        // The sample may end inside a surrogate pair.
-        let is_text = characters.by_ref().take(count - 1).all(|character| {
-            character.is_ok_and(|c| !c.is_control() || matches!(c, '\t' | '\r' | '\n'))
-        });
-        let latin = units().filter(|unit| *unit < 0x100).count();
-        let printable = |byte: &u8| (b' '..=b'~').contains(byte);
-        let pairs = bytes.chunks_exact(2);
-        let ascii = pairs.filter(|pair| pair.iter().all(printable)).count();
-        let has_line_end = units().any(|unit| unit == u16::from(b'\n'));
-        is_text && (latin * 10 >= count * 9 || (has_line_end && count >= 8 && ascii * 2 < count))
-    })
+    [ByteOrder::Little, ByteOrder::Big]
+        .into_iter()
+        .find(|order| {
+            let units = || {
+                bytes
+                    .chunks_exact(2)
+                    .map(|pair| order.unit([pair[0], pair[1]]))
+            };
+            let mut characters = char::decode_utf16(units());
+            // The sample may end inside a surrogate pair.
+            let is_text = characters.by_ref().take(count - 1).all(|character| {
+                character.is_ok_and(|c| !c.is_control() || matches!(c, '\t' | '\r' | '\n'))
+            });
+            let latin = units().filter(|unit| *unit < 0x100).count();
+            let printable = |byte: &u8| (b' '..=b'~').contains(byte);
+            let pairs = bytes.chunks_exact(2);
+            let ascii = pairs.filter(|pair| pair.iter().all(printable)).count();
+            let has_line_end = units().any(|unit| unit == u16::from(b'\n'));
+            is_text
+                && (latin * 10 >= count * 9 || (has_line_end && count >= 8 && ascii * 2 < count))
+        })
 }
 
-impl Order {
+impl ByteOrder {
     fn unit(self, pair: [u8; 2]) -> u16 {
         match self {
             Self::Little => u16::from_le_bytes(pair),
@@ -304,7 +307,7 @@ impl Order {
 /// An incremental UTF-16 decoder.
 #[derive(Debug)]
 struct Utf16Decoder {
-    order: Order,
+    order: ByteOrder,
     /// The first byte of an incomplete unit.
     pending_byte: Option<u8>,
     /// The high surrogate of an incomplete pair.
@@ -312,7 +315,7 @@ struct Utf16Decoder {
 }
 
 impl Utf16Decoder {
-    fn new(order: Order) -> Self {
+    fn new(order: ByteOrder) -> Self {
         Self {
             order,
             pending_byte: None,
@@ -360,12 +363,12 @@ mod tests {
     use super::*;
 
     /// Returns one byte per read, like the slowest possible pipe.
-    struct Slow<'a>(&'a [u8]);
+    struct SlowReader<'a>(&'a [u8]);
 
-    impl Read for Slow<'_> {
+    impl Read for SlowReader<'_> {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            let into_len = buffer.len().min(1);
-            self.0.read(&mut buffer[..into_len])
+            let len = buffer.len().min(1);
+            self.0.read(&mut buffer[..len])
         }
     }
 
@@ -378,10 +381,10 @@ mod tests {
         (text, inner)
     }
 
-    fn utf16(text: &str, order: Order) -> Vec<u8> {
+    fn utf16(text: &str, order: ByteOrder) -> Vec<u8> {
         let bytes = |unit: u16| match order {
-            Order::Little => unit.to_le_bytes(),
-            Order::Big => unit.to_be_bytes(),
+            ByteOrder::Little => unit.to_le_bytes(),
+            ByteOrder::Big => unit.to_be_bytes(),
         };
         text.encode_utf16().flat_map(bytes).collect()
     }
@@ -400,14 +403,14 @@ mod tests {
             let plain = (text.as_bytes().to_vec(), None);
             assert_eq!(read(marked.as_bytes(), Encoding::Auto), plain);
             for (order, encoding) in [
-                (Order::Little, Encoding::Utf16Le),
-                (Order::Big, Encoding::Utf16Be),
+                (ByteOrder::Little, Encoding::Utf16Le),
+                (ByteOrder::Big, Encoding::Utf16Be),
             ] {
                 let bytes = utf16(&marked, order);
                 assert_eq!(read(&bytes, Encoding::Auto), plain);
                 assert_eq!(read(&bytes, encoding), plain);
                 let mut bytewise = Vec::new();
-                let mut reader = TextReader::new(Slow(&bytes), Encoding::Auto);
+                let mut reader = TextReader::new(SlowReader(&bytes), Encoding::Auto);
                 reader.read_to_end(&mut bytewise).unwrap();
                 assert_eq!(bytewise, plain.0);
                 assert_eq!(read(&utf16(text, order), encoding), plain);
@@ -418,7 +421,7 @@ mod tests {
     #[test]
     fn utf_16_without_a_bom_is_reported() {
         for text in TEXTS {
-            for order in [Order::Little, Order::Big] {
+            for order in [ByteOrder::Little, ByteOrder::Big] {
                 let expected = (Vec::new(), Some(EncodingError::MissingBom(order)));
                 assert_eq!(
                     read(&utf16(text, order), Encoding::Auto),
@@ -465,18 +468,18 @@ mod tests {
 
     #[test]
     fn a_decoding_error_follows_the_preceding_text() {
-        let half = Some(EncodingError::IncompleteCharacter);
+        let incomplete = Some(EncodingError::IncompleteCharacter);
         assert_eq!(
             read(b"\xff\xfea\0\n\0b", Encoding::Auto),
-            (b"a\n".to_vec(), half)
+            (b"a\n".to_vec(), incomplete)
         );
         let lone_surrogate = b"\xfe\xff\0a\0\n\xdc\0\0b";
         assert_eq!(
             read(lone_surrogate, Encoding::Auto),
-            (b"a\n".to_vec(), half)
+            (b"a\n".to_vec(), incomplete)
         );
-        let cut = b"\xfe\xff\0a\xd8\0";
-        assert_eq!(read(cut, Encoding::Auto), (b"a".to_vec(), half));
+        let truncated = b"\xfe\xff\0a\xd8\0";
+        assert_eq!(read(truncated, Encoding::Auto), (b"a".to_vec(), incomplete));
         let utf32 = Some(EncodingError::Utf32);
         assert_eq!(read(b"\xff\xfe\0\0a\0\0\0", Encoding::Auto).1, utf32);
     }

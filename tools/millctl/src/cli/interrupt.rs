@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::exit::Exit;
 
 /// Timeout for a graceful exit. A command that is blocked on a full pipe would never finish.
-const GRACE: Duration = Duration::from_secs(5);
+const GRACEFUL_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Tracks whether Ctrl-C or SIGTERM was received. SIGTERM is included so that a group member
 /// stopped by a service manager also releases its partitions.
@@ -34,7 +34,7 @@ impl Interrupt {
             signals.next().await;
             handle.is_received.store(true, Ordering::Relaxed);
             handle.wake.notify_one();
-            let _ = tokio::time::timeout(GRACE, signals.next()).await;
+            let _ = tokio::time::timeout(GRACEFUL_EXIT_TIMEOUT, signals.next()).await;
             std::process::exit(Exit::Interrupted as i32);
         });
         interrupt
@@ -46,7 +46,7 @@ impl Interrupt {
     }
 
     /// Waits until a signal has been received. Supports only one waiter.
-    pub(super) async fn pressed(&self) {
+    pub(super) async fn wait(&self) {
         while !self.is_received() {
             self.wake.notified().await;
         }

@@ -3,7 +3,7 @@
 //! A dedicated thread does the reading, because reads from a terminal or pipe block. Lines are
 //! passed in shared blocks, so each costs a slice instead of an allocation. The newline is not part
 //! of the record, and a final line without one is still a record. The caller handles carriage
-//! returns ([`text_of`]) and the encoding ([`super::encoding`]).
+//! returns ([`strip_carriage_return`]) and the encoding ([`super::encoding`]).
 
 use std::io::{self, Read};
 
@@ -109,7 +109,7 @@ impl<R: Read> LineBlocks<R> {
                 Ok(read) => read,
                 Err(error) => {
                     self.at_end = true;
-                    return Err(self.failed(error));
+                    return Err(self.line_error(error));
                 }
             };
             if read == 0 {
@@ -135,7 +135,7 @@ impl<R: Read> LineBlocks<R> {
         Ok(None)
     }
 
-    fn failed(&self, error: io::Error) -> LineError {
+    fn line_error(&self, error: io::Error) -> LineError {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         match inner {
             Some(inner) => LineError::Encoding {
@@ -194,7 +194,7 @@ impl<R: Read> LineBlocks<R> {
 
 /// Strips a trailing carriage return, as written by Windows editors and some protocols.
 #[must_use]
-pub fn text_of(line: Bytes) -> Bytes {
+pub fn strip_carriage_return(line: Bytes) -> Bytes {
     match line.last() {
         Some(b'\r') => line.slice(..line.len() - 1),
         _ => line,
@@ -244,9 +244,9 @@ mod tests {
     }
 
     /// The lines, and the number of the overlong line if there is one.
-    type Cut = (Vec<(u64, Bytes)>, Option<u64>);
+    type SplitResult = (Vec<(u64, Bytes)>, Option<u64>);
 
-    fn lines(pieces: Vec<&'static [u8]>, max: usize) -> Cut {
+    fn lines(pieces: Vec<&'static [u8]>, max: usize) -> SplitResult {
         let mut blocks = LineBlocks::new(Pieces(pieces), max);
         let mut results = Vec::new();
         loop {
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn one_carriage_return_belongs_to_the_line_end() {
-        let text = |line: &'static [u8]| text_of(Bytes::from_static(line));
+        let text = |line: &'static [u8]| strip_carriage_return(Bytes::from_static(line));
         assert_eq!(text(b"a\r"), "a");
         assert_eq!(text(b"a\rb\r\r"), "a\rb\r");
         assert_eq!(text(b""), "");

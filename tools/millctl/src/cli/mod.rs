@@ -266,9 +266,9 @@ async fn run_command(client: &Client, command: Command, output: &Output) -> Resu
         Command::Metrics => metrics::run(client, output).await,
         Command::Hist(hist) => hist::hist(client, &hist, output).await,
         Command::Slow(slow) => hist::slow(client, &slow, output).await,
-        Command::Connections(requested) => connections::run(client, &requested, output).await,
-        Command::Clients(requested) => clients::run(client, &requested, output).await,
-        Command::ConsoleLink(requested) => console_link::run(client, &requested, output).await,
+        Command::Connections(options) => connections::run(client, &options, output).await,
+        Command::Clients(options) => clients::run(client, &options, output).await,
+        Command::ConsoleLink(options) => console_link::run(client, &options, output).await,
         Command::Top(_) | Command::Support(_) => {
             unreachable!("the command opens its own connection")
         }

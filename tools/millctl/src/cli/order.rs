@@ -46,9 +46,9 @@ mod tests {
             let ordered = options_last(&Millctl::command(), &arguments)?;
             Some(ordered.join(" ".as_ref()).to_string_lossy().into_owned())
         };
-        let right = Some("millctl topic create t --partitions 3".to_owned());
-        assert_eq!(ordered("millctl --partitions 3 topic create t"), right);
-        assert_eq!(ordered("millctl topic --partitions 3 create t"), right);
+        let expected = Some("millctl topic create t --partitions 3".to_owned());
+        assert_eq!(ordered("millctl --partitions 3 topic create t"), expected);
+        assert_eq!(ordered("millctl topic --partitions 3 create t"), expected);
         assert_eq!(ordered("millctl topic create --partitions 3 t"), None);
         assert_eq!(ordered("millctl --partitions 3 topic"), None);
         assert_eq!(ordered("millctl"), None);

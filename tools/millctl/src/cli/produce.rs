@@ -28,7 +28,7 @@ use super::exit::{Exit, Failure};
 use super::interrupt::Interrupt;
 use super::lines::{self, Block, LineError};
 use super::output::{Output, json, note};
-use super::text::{Form, TextLines, at_line};
+use super::text::{LineFormat, TextLines, at_line};
 use super::time::{parse_duration_ms, parse_milliseconds, parse_seconds, parse_timestamp};
 use super::topic;
 
@@ -39,8 +39,8 @@ const MAX_DELIVERIES: usize = 256 << 10;
 /// Time that errors must persist before a warning is printed: several times a leader election.
 const RETRY_WARNING_DELAY: Duration = Duration::from_secs(3);
 
-/// An error after this long without errors starts a new episode.
-const EPISODE_GAP: Duration = Duration::from_secs(5);
+/// An error after this long without errors starts a new burst.
+const BURST_GAP: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct Produce {
@@ -148,22 +148,22 @@ pub(super) async fn run(
         .producer(produce.options())
         .await
         .map_err(|error| failure(&error))?;
-    let started = Instant::now();
-    let mut sending = RecordSender::new(&produce, producer);
+    let started_at = Instant::now();
+    let mut sender = RecordSender::new(&produce, producer);
     let task = tokio::spawn(warn_about_retries(
-        sending.producer.troubles(),
-        sending.progress.clone(),
+        sender.producer.troubles(),
+        sender.progress.clone(),
         produce.delivery_timeout,
     ));
-    let outcome = sending.send_all(topic.max_message_bytes as usize).await;
+    let outcome = sender.send_all(topic.max_message_bytes as usize).await;
     task.abort();
-    sending.progress.finish_and_clear();
-    if let Some(warning) = sending.text.blank_warning() {
+    sender.progress.finish_and_clear();
+    if let Some(warning) = sender.text.blank_warning() {
         note(&format!("warning: {warning}"));
     }
-    let report = sending.report(started.elapsed());
+    let report = sender.report(started_at.elapsed());
     if let Err(failure) = outcome {
-        return Err(sending.with_count(topic::with_topic_name(&topic, failure), &report));
+        return Err(sender.with_count(topic::with_topic_name(&topic, failure), &report));
     }
     note(&report.text());
     if output.is_json() {
@@ -199,7 +199,7 @@ impl<'a> RecordSender<'a> {
         Self {
             produce,
             producer,
-            text: TextLines::new(Form {
+            text: TextLines::new(LineFormat {
                 separator: produce.key_separator.clone(),
                 keeps_carriage_returns: produce.keep_cr,
                 is_binary: produce.binary,
@@ -220,8 +220,8 @@ impl<'a> RecordSender<'a> {
         self.producer.flush().await;
         let mut delivered = Ok(());
         while !self.deliveries.is_empty() {
-            let next = next_delivered(&mut self.deliveries).await;
-            delivered = delivered.and(self.delivered(next));
+            let next = next_outcome(&mut self.deliveries).await;
+            delivered = delivered.and(self.record_delivery(next));
         }
         sent.and(delivered)
     }
@@ -237,11 +237,11 @@ impl<'a> RecordSender<'a> {
         loop {
             let block = tokio::select! {
                 block = blocks.recv() => block,
-                delivered = next_delivered(&mut self.deliveries) => {
-                    self.delivered(delivered)?;
+                delivered = next_outcome(&mut self.deliveries) => {
+                    self.record_delivery(delivered)?;
                     continue;
                 }
-                () = interrupt.pressed() => return Err(Failure::interrupted()),
+                () = interrupt.wait() => return Err(Failure::interrupted()),
             };
             match block {
                 Some(Ok(block)) => self.send_block(&block).await?,
@@ -271,8 +271,8 @@ impl<'a> RecordSender<'a> {
                 delivery,
             });
             if self.deliveries.len() >= MAX_DELIVERIES {
-                let delivered = next_delivered(&mut self.deliveries).await;
-                self.delivered(delivered)?;
+                let delivered = next_outcome(&mut self.deliveries).await;
+                self.record_delivery(delivered)?;
             }
         }
         self.progress.set_position(self.bytes);
@@ -293,7 +293,7 @@ impl<'a> RecordSender<'a> {
         }))
     }
 
-    fn delivered(&mut self, (line, outcome): Delivered) -> Result<(), Failure> {
+    fn record_delivery(&mut self, (line, outcome): DeliveryOutcome) -> Result<(), Failure> {
         self.acknowledged_bytes += outcome.map_err(|failure| at_line(line, failure))?;
         self.acknowledged += 1;
         Ok(())
@@ -305,14 +305,14 @@ impl<'a> RecordSender<'a> {
             note(&report.text());
             return failure;
         }
-        let done = match self.produce.acks {
+        let verb = match self.produce.acks {
             Acks::None => "sent",
             _ => "stored",
         };
         let count = match report.records {
-            0 => format!("nothing was {done}"),
-            1 => format!("1 record was {done}"),
-            records => format!("{records} records were {done}"),
+            0 => format!("nothing was {verb}"),
+            1 => format!("1 record was {verb}"),
+            records => format!("{records} records were {verb}"),
         };
         Failure::new(failure.exit, format!("{}; {count}", failure.message))
     }
@@ -354,10 +354,10 @@ fn size(bytes: f64) -> String {
 }
 
 /// A line number, with its record's size if it was stored.
-type Delivered = (u64, Result<u64, Failure>);
+type DeliveryOutcome = (u64, Result<u64, Failure>);
 
 /// Awaits and removes the first delivery. Never resolves if the queue is empty.
-async fn next_delivered(deliveries: &mut VecDeque<InFlightRecord>) -> Delivered {
+async fn next_outcome(deliveries: &mut VecDeque<InFlightRecord>) -> DeliveryOutcome {
     let Some(sent) = deliveries.front_mut() else {
         return std::future::pending().await;
     };
@@ -397,7 +397,7 @@ struct ErrorBurst {
 
 impl ErrorBurst {
     fn should_report(&mut self, code: ErrorCode, now: Instant) -> bool {
-        if self.last.is_none_or(|last| now - last > EPISODE_GAP) {
+        if self.last.is_none_or(|last| now - last > BURST_GAP) {
             *self = Self::default();
         }
         self.last = Some(now);

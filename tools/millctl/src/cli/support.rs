@@ -20,7 +20,7 @@ use clap::Args;
 use millrace_client::{Client, Metadata, broker_addresses, own_broker_process};
 use serde::Serialize;
 
-use self::archive::{Missing, Parts};
+use self::archive::{MissingPart, Parts};
 use self::process::{collect_from_process, output_of, without_process};
 use super::connect::BrokerOptions;
 use super::exit::{Exit, Failure};
@@ -29,7 +29,7 @@ use super::time::{date_of, now_ms};
 use super::topic;
 
 /// The cluster-wide parts: each file name and the command that produces it.
-const OF_CLUSTER: [(&str, &[&str]); 6] = [
+const CLUSTER_PARTS: [(&str, &[&str]); 6] = [
     ("cluster.txt", &["cluster", "describe"]),
     ("cluster.json", &["--json", "cluster", "describe"]),
     ("health.txt", &["cluster", "health"]),
@@ -39,7 +39,7 @@ const OF_CLUSTER: [(&str, &[&str]); 6] = [
 ];
 
 /// The parts collected from each broker.
-const OF_BROKER: [(&str, &[&str]); 5] = [
+const BROKER_PARTS: [(&str, &[&str]); 5] = [
     ("hist.txt", &["hist", "--window", "start", "--per-shard"]),
     ("hist-last-10m.txt", &["hist", "--window", "10m"]),
     ("slow.txt", &["slow"]),
@@ -51,7 +51,7 @@ const OF_BROKER: [(&str, &[&str]); 5] = [
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time limit for querying log sizes, one partition at a time.
-const SIZES_TIME: Duration = Duration::from_secs(30);
+const LOG_SIZES_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct Support {
@@ -68,7 +68,7 @@ struct Report<'a> {
     file: String,
     bytes: u64,
     files: Vec<&'a str>,
-    missing: &'a [Missing],
+    missing: &'a [MissingPart],
 }
 
 /// A broker to query.
@@ -107,7 +107,7 @@ pub(super) async fn run(
         }
     }
     if let Some(log) = &support.log {
-        parts.add("given.log", process::end_of(log));
+        parts.add("given.log", process::read_tail(log));
     }
     let file = support.output.clone().unwrap_or_else(file_name);
     let bytes = parts.write(&file).map_err(|error| {
@@ -147,7 +147,7 @@ async fn collect_cluster(
     broker: &BrokerOptions,
     parts: &mut Parts,
 ) -> (String, Vec<Target>) {
-    for (name, command) in OF_CLUSTER {
+    for (name, command) in CLUSTER_PARTS {
         parts.add(name, millctl(broker.broker_list(), broker, command));
     }
     let metadata = match client.metadata(None).await {
@@ -185,11 +185,11 @@ async fn collect_cluster(
 }
 
 async fn collect_broker(target: &Target, broker: &BrokerOptions, parts: &mut Parts) {
-    for (name, command) in OF_BROKER {
+    for (name, command) in BROKER_PARTS {
         let path = format!("{}/{name}", target.folder);
-        let created = millctl(&target.address, broker, command);
-        let is_unreachable = created.is_err() && name == OF_BROKER[0].0;
-        parts.add(&path, created);
+        let content = millctl(&target.address, broker, command);
+        let is_unreachable = content.is_err() && name == BROKER_PARTS[0].0;
+        parts.add(&path, content);
         if is_unreachable {
             // The remaining commands would time out too.
             break;
@@ -206,8 +206,8 @@ async fn collect_machine(target: &Target, parts: &mut Parts) {
         Some(process) => collect_from_process(process),
         None => without_process(),
     };
-    for (name, created) in files {
-        parts.add(&format!("{}/{name}", target.folder), created);
+    for (name, content) in files {
+        parts.add(&format!("{}/{name}", target.folder), content);
     }
 }
 
@@ -216,9 +216,9 @@ fn millctl(address: &str, broker: &BrokerOptions, command: &[&str]) -> Result<Ve
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let arguments = broker.arguments();
     let address: [OsString; 2] = ["--broker".into(), address.into()];
-    let mut running = Command::new(program);
-    running.args(address).args(arguments).args(command);
-    output_of(&mut running, COMMAND_TIMEOUT)
+    let mut child_command = Command::new(program);
+    child_command.args(address).args(arguments).args(command);
+    output_of(&mut child_command, COMMAND_TIMEOUT)
 }
 
 /// Returns a table of each log's offsets and size.
@@ -239,7 +239,7 @@ async fn log_sizes(client: &Client, metadata: &Metadata) -> Result<Vec<u8>, Stri
     let started_at = std::time::Instant::now();
     for topic in &metadata.topics {
         for partition in 0..topic.partitions() {
-            if started_at.elapsed() > SIZES_TIME {
+            if started_at.elapsed() > LOG_SIZES_TIMEOUT {
                 "The remaining partitions were skipped because of the time limit.\n"
                     .clone_into(&mut rest);
                 break;

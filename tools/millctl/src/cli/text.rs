@@ -5,11 +5,11 @@ use bytes::Bytes;
 use millrace_console::summaries::pluralize;
 
 use super::exit::{Exit, Failure};
-use super::lines::{Block, text_of};
+use super::lines::{Block, strip_carriage_return};
 
 /// The format of the input lines.
 #[derive(Clone, Debug)]
-pub(super) struct Form {
+pub(super) struct LineFormat {
     /// The separator between key and value.
     pub(super) separator: Option<String>,
     /// Whether carriage returns are kept.
@@ -21,31 +21,31 @@ pub(super) struct Form {
 /// Parses lines in order.
 #[derive(Debug)]
 pub(super) struct TextLines {
-    format: Form,
+    format: LineFormat,
     has_warned: bool,
     /// The number of blank lines that became records.
     blank_records: u64,
     /// The number of the first line in the current run of blank, keyless lines.
-    blank: Option<u64>,
+    first_blank_line: Option<u64>,
 }
 
 /// The key, if lines have keys, and the value.
 type KeyValue = (Option<Bytes>, Bytes);
 
 impl TextLines {
-    pub(super) fn new(format: Form) -> Self {
+    pub(super) fn new(format: LineFormat) -> Self {
         Self {
             format,
             has_warned: false,
             blank_records: 0,
-            blank: None,
+            first_blank_line: None,
         }
     }
 
     /// Checks a block before it is parsed. Returns a warning, at most once, for input that is sent
     /// but may be a mistake.
     pub(super) fn check(&mut self, block: &Block) -> Result<Option<String>, Failure> {
-        let Form {
+        let LineFormat {
             keeps_carriage_returns,
             is_binary,
             ..
@@ -54,7 +54,10 @@ impl TextLines {
             return Ok(None);
         }
         let is_one_line = block.first_line == 1 && !block.bytes.contains(&b'\n');
-        if is_one_line && !keeps_carriage_returns && text_of(block.bytes.clone()).contains(&b'\r') {
+        if is_one_line
+            && !keeps_carriage_returns
+            && strip_carriage_return(block.bytes.clone()).contains(&b'\r')
+        {
             let message = "the input has carriage returns but no newline; pipe it through `tr '\\r' '\\n'` to \
                  split it into lines, or use --keep-cr to send one record";
             return Err(at_line(1, Failure::new(Exit::Other, message)));
@@ -87,7 +90,7 @@ impl TextLines {
     pub(super) fn read(&mut self, line: u64, bytes: Bytes) -> Result<Option<KeyValue>, Failure> {
         let bytes = match self.format.is_binary || self.format.keeps_carriage_returns {
             true => bytes,
-            false => text_of(bytes),
+            false => strip_carriage_return(bytes),
         };
         let Some(separator) = &self.format.separator else {
             self.blank_records +=
@@ -96,10 +99,10 @@ impl TextLines {
         };
         let split = split_key(&bytes, separator.as_bytes());
         if split.is_none() && !self.format.is_binary && bytes.trim_ascii().is_empty() {
-            self.blank.get_or_insert(line);
+            self.first_blank_line.get_or_insert(line);
             return Ok(None);
         }
-        match (self.blank, split) {
+        match (self.first_blank_line, split) {
             (None, Some((key, value))) => Ok(Some((Some(key), value))),
             (None, None) => Err(missing_key_failure(line, separator, &bytes)),
             (Some(blank), _) => Err(missing_key_failure(blank, separator, b"")),
@@ -131,7 +134,7 @@ mod tests {
     use super::*;
 
     fn lines(separator: Option<&str>) -> TextLines {
-        TextLines::new(Form {
+        TextLines::new(LineFormat {
             separator: separator.map(str::to_owned),
             keeps_carriage_returns: false,
             is_binary: false,

@@ -20,7 +20,7 @@ const LIKELY_UNIX_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
 const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// Parses a time: `1730000000000`, `2026-11-22T13:29:15Z`, `2026-11-22T14:29:15.250+01:00` or
-/// `2 hours parse_relative`.
+/// `2 hours ago`.
 ///
 /// # Errors
 /// A message that describes the problem.
@@ -63,7 +63,7 @@ fn timestamp_at(text: &str, now: i64) -> Result<Timestamp, String> {
     })
 }
 
-/// Parses a relative time such as `2 hours parse_relative` or `90m parse_relative`.
+/// Parses a relative time such as `2 hours ago` or `90m ago`.
 fn parse_relative(text: &str, now: i64) -> Option<i64> {
     let length = text.to_ascii_lowercase();
     let length = length.strip_suffix("ago")?.trim_end();
@@ -81,7 +81,7 @@ pub fn parse_seconds(text: &str) -> Result<Duration, String> {
         true => text.to_owned(),
         false => format!("{text}s"),
     };
-    let time = spelling::period(&with_unit).ok_or_else(|| {
+    let time = spelling::duration(&with_unit).ok_or_else(|| {
         format!("'{text}' is not a valid duration; use seconds, or a unit as in 500ms, 30s or 5m")
     })?;
     match time >= Duration::from_millis(1) && time <= MAX_TIMEOUT {
@@ -95,7 +95,7 @@ pub fn parse_seconds(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// A message that describes the problem.
 pub fn parse_milliseconds(text: &str) -> Result<Duration, String> {
-    spelling::period(text).filter(|time| *time <= MAX_TIMEOUT).ok_or_else(|| {
+    spelling::duration(text).filter(|time| *time <= MAX_TIMEOUT).ok_or_else(|| {
         format!("'{text}' is not a duration of at most one day; use milliseconds, or a unit as in 500ms or 5s")
     })
 }
@@ -118,7 +118,7 @@ pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
     };
     let has_unit = text.ends_with(|c: char| c.is_ascii_alphabetic());
     let parse_period = || {
-        let period = spelling::period(text).filter(|_| has_unit)?;
+        let period = spelling::duration(text).filter(|_| has_unit)?;
         i64::try_from(period.as_millis()).ok()
     };
     seconds

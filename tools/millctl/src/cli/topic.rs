@@ -140,7 +140,7 @@ pub(super) fn log_of(topic: &Topic, partition: u32) -> Result<LogId, Failure> {
 
 async fn run_create(client: &Client, create: Create, output: &Output) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Created {
+    struct CreateResult {
         name: String,
         id: String,
         partitions: u32,
@@ -161,7 +161,7 @@ async fn run_create(client: &Client, create: Create, output: &Output) -> Result<
         .await
         .map_err(|error| failure(&error))?;
     let topic = find(client, &create.name).await?;
-    let created = Created {
+    let created = CreateResult {
         name: create.name,
         id: id.to_string(),
         partitions: topic.partitions(),
@@ -177,7 +177,7 @@ async fn run_create(client: &Client, create: Create, output: &Output) -> Result<
 
 async fn run_list(client: &Client, output: &Output) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Listed {
+    struct TopicRow {
         name: String,
         partitions: u32,
         id: String,
@@ -187,10 +187,10 @@ async fn run_list(client: &Client, output: &Output) -> Result<(), Failure> {
         .metadata(None)
         .await
         .map_err(|error| failure(&error))?;
-    let mut topics: Vec<Listed> = metadata
+    let mut topics: Vec<TopicRow> = metadata
         .topics
         .into_iter()
-        .map(|t| Listed {
+        .map(|t| TopicRow {
             name: t.name.clone(),
             partitions: t.partitions(),
             id: t.id.to_string(),
@@ -224,13 +224,13 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
         isr: Vec<u32>,
     }
     #[derive(Serialize)]
-    struct Described {
+    struct TopicReport {
         name: String,
         id: String,
         partitions: Vec<PartitionRow>,
         configs: Vec<Setting>,
         #[serde(skip_serializing_if = "Option::is_none")]
-        delayed: Option<Delayed>,
+        delayed: Option<DelaySummary>,
     }
 
     let topic = find(client, name).await?;
@@ -251,8 +251,8 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
         replicas: ids(&entry.replicas),
         isr: ids(&entry.in_sync),
     };
-    let described = Described {
-        delayed: Delayed::fetch(client, name, &description.configs).await?,
+    let described = TopicReport {
+        delayed: DelaySummary::fetch(client, name, &description.configs).await?,
         name: topic.name,
         id: topic.id.to_string(),
         partitions: description
@@ -287,14 +287,17 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
             d.name,
             d.id,
             d.partitions.len(),
-            d.delayed.as_ref().map(Delayed::text).unwrap_or_default()
+            d.delayed
+                .as_ref()
+                .map(DelaySummary::text)
+                .unwrap_or_default()
         )
     })
 }
 
 /// The records of a topic that wait for their due time.
 #[derive(Serialize)]
-struct Delayed {
+struct DelaySummary {
     records: u64,
     bytes: u64,
     late_ms: u64,
@@ -302,7 +305,7 @@ struct Delayed {
     missing_partitions: u32,
 }
 
-impl Delayed {
+impl DelaySummary {
     async fn fetch(
         client: &Client,
         topic: &str,
@@ -344,7 +347,7 @@ impl Delayed {
 
 async fn run_alter(client: &Client, alter: Alter, output: &Output) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Altered {
+    struct AlterResult {
         name: String,
     }
 
@@ -359,14 +362,14 @@ async fn run_alter(client: &Client, alter: Alter, output: &Output) -> Result<(),
         .alter_topic(&alter.name, changes.partitions, &configs)
         .await
         .map_err(|error| failure(&error))?;
-    output.result(&Altered { name: alter.name }, |a| {
+    output.result(&AlterResult { name: alter.name }, |a| {
         format!("altered topic {}", a.name)
     })
 }
 
 async fn run_delete(client: &Client, name: String, output: &Output) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Deleted {
+    struct DeleteResult {
         name: String,
     }
 
@@ -374,7 +377,9 @@ async fn run_delete(client: &Client, name: String, output: &Output) -> Result<()
         .delete_topic(&name)
         .await
         .map_err(|error| failure(&error))?;
-    output.result(&Deleted { name }, |d| format!("deleted topic {}", d.name))
+    output.result(&DeleteResult { name }, |d| {
+        format!("deleted topic {}", d.name)
+    })
 }
 
 async fn run_delete_records(

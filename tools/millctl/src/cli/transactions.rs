@@ -108,7 +108,7 @@ async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), F
                 format_partitions(&it.partitions),
             ]
         });
-        headed(&heading, rows)
+        table_with_headings(&heading, rows)
     })?;
     partial::hint(client, transactions.is_empty() && list.states.is_empty()).await;
     Ok(())
@@ -139,7 +139,7 @@ async fn run_describe(client: &Client, id: &str, output: &Output) -> Result<(), 
 
 async fn run_abort(client: &Client, id: &str, output: &Output) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Aborted {
+    struct AbortResult {
         transactional_id: String,
         /// Whether there was an open transaction.
         aborted: bool,
@@ -153,7 +153,7 @@ async fn run_abort(client: &Client, id: &str, output: &Output) -> Result<(), Fai
         let result = client.abort_transaction(id).await;
         result.map_err(|error| failure(&error))?;
     }
-    let aborted = Aborted {
+    let aborted = AbortResult {
         transactional_id: before.transactional_id,
         aborted: is_open,
         partitions: before.partitions,
@@ -289,9 +289,9 @@ fn format_blocked(blocked: &[BlockedPartition], now: i64) -> String {
             id.map_or_else(|| "unknown".to_owned(), |id| visible(id, MAX_ID_CHARS)),
         ]
     });
-    let mut text = headed(&heading, rows);
-    let lost = blocked.iter().filter(|it| it.transactional_id.is_none());
-    for BlockedPartition { entry, .. } in lost {
+    let mut text = table_with_headings(&heading, rows);
+    let orphaned = blocked.iter().filter(|it| it.transactional_id.is_none());
+    for BlockedPartition { entry, .. } in orphaned {
         text += &format!(
             "\nno coordinator knows the transaction in {}-{}. If this persists, abort it \
              with:\nkafka-transactions.sh --bootstrap-server HOST:9092 abort --topic {} \
@@ -346,7 +346,7 @@ fn format_partitions(partitions: &[Partitions]) -> String {
 }
 
 /// Formats a table with these headings.
-fn headed(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+fn table_with_headings(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let heading = heading.iter().map(ToString::to_string).collect();
     table(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
 }

@@ -62,7 +62,7 @@ fn list(known_brokers: &KnownBrokers, output: &Output) -> Result<(), Failure> {
 
 async fn forget(file: PathBuf, addresses: &[String], output: &Output) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Forgotten {
+    struct ForgetResult {
         forgotten: usize,
     }
 
@@ -85,7 +85,7 @@ async fn forget(file: PathBuf, addresses: &[String], output: &Output) -> Result<
             file.display()
         )));
     }
-    output.result(&Forgotten { forgotten }, |_| {
+    output.result(&ForgetResult { forgotten }, |_| {
         let plural = if forgotten == 1 { "" } else { "s" };
         format!("forgot {forgotten} certificate{plural}")
     })
@@ -99,7 +99,7 @@ pub(super) struct Pins {
 
 impl Pins {
     /// Reads the pins from the file. `None` means that trust on first use is not in effect.
-    pub(super) fn of(file: Option<PathBuf>) -> Self {
+    pub(super) fn load(file: Option<PathBuf>) -> Self {
         let file = file.map(KnownBrokers::in_file);
         let before = read(file.as_ref());
         Self { file, before }

@@ -181,7 +181,7 @@ async fn list(client: &Client, output: &Output) -> Result<(), Failure> {
 
 async fn delete(client: &Client, name: &str, output: &Output) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Deleted<'a> {
+    struct DeletedUser<'a> {
         deleted: &'a str,
     }
 
@@ -197,7 +197,9 @@ async fn delete(client: &Client, name: &str, output: &Output) -> Result<(), Fail
             "the ACLs of this user remain; remove them with `millctl acl remove {name} --all`"
         ));
     }
-    output.result(&Deleted { deleted: name }, |_| format!("deleted {name}"))
+    output.result(&DeletedUser { deleted: name }, |_| {
+        format!("deleted {name}")
+    })
 }
 
 /// Writes a password reset file for the next broker that starts on a data directory.
@@ -207,7 +209,7 @@ pub(super) fn reset(
     options: &PasswordOptions,
     output: &Output,
 ) -> Result<(), Failure> {
-    let _stopped = lock(data_dir)?;
+    let _lock = lock(data_dir)?;
     if let Some(path) = super::offline::directories::metadata_directory(data_dir) {
         let text = format!(
             "the users are stored in {}; name that directory",
@@ -313,9 +315,9 @@ impl<'a> NewPassword<'a> {
         let [Ok(first), Ok(other)] = salts else {
             return Err(no_random_bytes(&io::ErrorKind::Other.into()));
         };
-        let rounds =
+        let iterations =
             NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default iteration count is not zero");
-        let changes = for_every_mechanism(&self.password, [first, other], rounds);
+        let changes = for_every_mechanism(&self.password, [first, other], iterations);
         Ok(passwords_to_wire(changes))
     }
 
@@ -328,7 +330,7 @@ impl<'a> NewPassword<'a> {
     /// supplied is never printed.
     fn output_password(
         self,
-        done: Result<(), ClientError>,
+        result: Result<(), ClientError>,
         output: &Output,
     ) -> Result<(), Failure> {
         #[derive(Serialize)]
@@ -341,7 +343,7 @@ impl<'a> NewPassword<'a> {
         let line = self.line();
         let is_printed = self.is_generated && self.file.is_none();
         if let Some((path, mut file)) = self.file {
-            if let Err(error) = done {
+            if let Err(error) = result {
                 // Remove the empty file.
                 let _ = fs::remove_file(path);
                 return Err(failure(&error));
@@ -352,7 +354,7 @@ impl<'a> NewPassword<'a> {
                 Failure::new(Exit::Other, text)
             })?;
         } else {
-            done.map_err(|error| failure(&error))?;
+            result.map_err(|error| failure(&error))?;
         }
         let password = str::from_utf8(self.password.expose()).ok();
         let report = PasswordReport {
@@ -395,8 +397,8 @@ fn read_password(file: &Path) -> Result<Secret, Failure> {
 }
 
 fn generate_password() -> io::Result<Secret> {
-    let drawn = random::<PASSWORD_LEN>()?;
-    let bits = drawn
+    let random_bytes = random::<PASSWORD_LEN>()?;
+    let bits = random_bytes
         .iter()
         .flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1));
     let bits: Vec<u8> = bits.collect();

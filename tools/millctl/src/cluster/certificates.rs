@@ -103,7 +103,7 @@ pub struct BrokerCertificate {
     /// Path of the key.
     pub key: PathBuf,
     /// The last day of validity, as year, month and day.
-    pub until: (i32, u8, u8),
+    pub valid_until: (i32, u8, u8),
 }
 
 /// The parameters of a broker's certificate.
@@ -159,16 +159,19 @@ impl CertificateAuthority {
     pub fn issue(
         &self,
         broker: BrokerId,
-        terms: &CertificateSpec,
+        spec: &CertificateSpec,
     ) -> Result<BrokerCertificate, CertificateError> {
         self.ensure_not_issued([broker])?;
         let files = self.files(broker);
         let pair = KeyPair::generate()?;
-        let (certificate, until) = self.sign(files.name, &pair, terms)?;
+        let (certificate, until) = self.sign(files.name, &pair, spec)?;
         create_private_dir(files.key.parent().unwrap_or(&self.dir))?;
         write_new(&files.key, &pair.serialize_pem(), SECRET_MODE)?;
         write_new(&files.certificate, &certificate.pem(), PUBLIC_MODE)?;
-        Ok(BrokerCertificate { until, ..files })
+        Ok(BrokerCertificate {
+            valid_until: until,
+            ..files
+        })
     }
 
     /// Creates a new certificate for a broker's existing key.
@@ -178,7 +181,7 @@ impl CertificateAuthority {
     pub fn renew(
         &self,
         broker: BrokerId,
-        terms: &CertificateSpec,
+        spec: &CertificateSpec,
     ) -> Result<BrokerCertificate, CertificateError> {
         let files = self.files(broker);
         if !files.key.exists() {
@@ -189,12 +192,15 @@ impl CertificateAuthority {
             )));
         }
         let pair = read_key(&files.key)?;
-        let (certificate, until) = self.sign(files.name, &pair, terms)?;
+        let (certificate, until) = self.sign(files.name, &pair, spec)?;
         let new = files.certificate.with_extension("pem.new");
         remove_leftover(&new)?;
         write_new(&new, &certificate.pem(), PUBLIC_MODE)?;
         fs::rename(&new, &files.certificate).map_err(io_error(&files.certificate))?;
-        Ok(BrokerCertificate { until, ..files })
+        Ok(BrokerCertificate {
+            valid_until: until,
+            ..files
+        })
     }
 
     /// Checks that these brokers have no keys or certificates yet.
@@ -226,7 +232,7 @@ impl CertificateAuthority {
             },
             certificate: dir.join(CERTIFICATE),
             key: dir.join(KEY),
-            until: (0, 0, 0),
+            valid_until: (0, 0, 0),
         }
     }
 
@@ -278,18 +284,18 @@ impl CertificateAuthority {
         &self,
         name: PeerName,
         pair: &KeyPair,
-        terms: &CertificateSpec,
+        spec: &CertificateSpec,
     ) -> Result<(Certificate, (i32, u8, u8)), CertificateError> {
         let local = LOCAL_NAMES.map(str::to_owned);
         let mut names = vec![name.to_string()];
-        for host in local.iter().chain(&terms.hosts) {
+        for host in local.iter().chain(&spec.hosts) {
             if !names.contains(host) {
                 names.push(host.clone());
             }
         }
         // Brokers identify each other by this name, so a host name of the same form could
         // impersonate another broker.
-        if terms
+        if spec
             .hosts
             .iter()
             .any(|host| host.parse::<PeerName>().is_ok())
@@ -305,7 +311,7 @@ impl CertificateAuthority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        let until = set_validity(&mut params, terms.days);
+        let until = set_validity(&mut params, spec.days);
         Ok((params.signed_by(pair, &self.issuer)?, until))
     }
 }
@@ -471,10 +477,10 @@ mod tests {
             broker: BrokerId(2),
             cluster: ca.cluster(),
         };
-        let terms = CertificateSpec {
+        let invalid_spec = CertificateSpec {
             hosts: vec![name.to_string()],
             days: 1,
         };
-        assert!(ca.issue(BROKER, &terms).is_err());
+        assert!(ca.issue(BROKER, &invalid_spec).is_err());
     }
 }

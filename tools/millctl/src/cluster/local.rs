@@ -224,12 +224,12 @@ impl LocalCluster {
 
 /// Issues a broker's certificate, or renews it if an interrupted creation left a key.
 fn certificate(ca: &CertificateAuthority, id: u32) -> Result<BrokerCertificate, CertificateError> {
-    let terms = CertificateSpec {
+    let spec = CertificateSpec {
         hosts: Vec::new(),
         days: CERTIFICATE_DAYS,
     };
-    match ca.issue(BrokerId(id), &terms) {
-        Err(CertificateError::Exists(_)) => ca.renew(BrokerId(id), &terms),
+    match ca.issue(BrokerId(id), &spec) {
+        Err(CertificateError::Exists(_)) => ca.renew(BrokerId(id), &spec),
         outcome => outcome,
     }
 }

@@ -23,7 +23,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polling interval for a process's status.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The prefixes of the broker's environment variables. The caller's are not passed on, because they
 /// would apply to all brokers alike.
@@ -63,7 +63,7 @@ impl NodeProcess {
     /// # Errors
     /// The broker cannot be started or is already running.
     pub fn start(bin: &Path, cluster: &LocalCluster, node: &Node) -> io::Result<Self> {
-        if let Some(pid) = running(cluster, node.id) {
+        if let Some(pid) = running_pid(cluster, node.id) {
             return Err(io::Error::other(format!(
                 "broker {} is already running as process {pid}; `millctl cluster down` stops it",
                 node.id
@@ -133,7 +133,7 @@ impl NodeProcess {
     ///
     /// # Errors
     /// The operating system's error.
-    pub fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
+    pub fn exit_status(&mut self) -> io::Result<Option<ExitStatus>> {
         let ended = self.child.try_wait()?;
         if ended.is_some() {
             // A stale PID file is harmless, because readers check the process too.
@@ -147,7 +147,7 @@ impl NodeProcess {
     /// # Errors
     /// The signal cannot be sent.
     pub fn request_stop(&mut self) -> io::Result<()> {
-        match self.ended()? {
+        match self.exit_status()? {
             Some(_) => Ok(()),
             None => terminate(self.child.id()),
         }
@@ -157,15 +157,15 @@ impl NodeProcess {
     ///
     /// # Errors
     /// The broker does not exit in time, or exits with a failure.
-    pub async fn stopped(&mut self) -> io::Result<()> {
+    pub async fn wait_until_stopped(&mut self) -> io::Result<()> {
         let deadline = Instant::now() + STOP_TIMEOUT;
         loop {
-            match self.ended()? {
+            match self.exit_status()? {
                 Some(status) if status.success() => return Ok(()),
                 Some(status) => {
                     return Err(self.error_with_log(&format!("it exited with {status}")));
                 }
-                None if Instant::now() < deadline => tokio::time::sleep(POLL).await,
+                None if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 None => return Err(self.error_with_log("it did not stop in time")),
             }
         }
@@ -191,7 +191,7 @@ impl NodeProcess {
 /// Returns a running broker's process ID from its PID file, provided that the process still uses
 /// the broker's configuration file.
 #[must_use]
-pub fn running(cluster: &LocalCluster, id: u32) -> Option<u32> {
+pub fn running_pid(cluster: &LocalCluster, id: u32) -> Option<u32> {
     let files = NodeFiles::new(cluster, id);
     let pid: u32 = fs::read_to_string(&files.pid).ok()?.trim().parse().ok()?;
     let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
@@ -208,13 +208,13 @@ pub fn running(cluster: &LocalCluster, id: u32) -> Option<u32> {
 /// The broker does not exit in time.
 pub async fn wait_for_exit(cluster: &LocalCluster, id: u32, pid: u32) -> io::Result<()> {
     let deadline = Instant::now() + STOP_TIMEOUT;
-    while running(cluster, id) == Some(pid) {
+    while running_pid(cluster, id) == Some(pid) {
         if Instant::now() >= deadline {
             return Err(io::Error::other(format!(
                 "broker {id} did not stop in time"
             )));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let _ = fs::remove_file(NodeFiles::new(cluster, id).pid);
     Ok(())

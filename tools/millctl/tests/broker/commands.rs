@@ -18,7 +18,7 @@ fn text(bytes: Vec<u8>) -> String {
 #[test]
 fn topics_are_created_listed_described_altered_and_deleted() {
     let broker = TestBroker::start();
-    let created = [
+    let create = [
         "topic",
         "create",
         "orders",
@@ -27,10 +27,10 @@ fn topics_are_created_listed_described_altered_and_deleted() {
         "--config",
         "retention.ms=5000",
     ];
-    broker.ok(&created, b"");
+    broker.ok(&create, b"");
     assert!(
         broker
-            .fails(5, &created, b"")
+            .fails(5, &create, b"")
             .contains("TOPIC_ALREADY_EXISTS")
     );
     let listed = json(&broker.ok(&["topic", "list", "--json"], b""));
@@ -330,22 +330,22 @@ fn consuming_starts_and_stops_at_the_given_positions() {
 fn follow_prints_new_records_until_interrupted() {
     let broker = TestBroker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "2"], b"");
-    let mut following = broker
+    let mut consumer = broker
         .millctl(&["consume", "t", "--follow"])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut lines = BufReader::new(following.stdout.take().unwrap()).lines();
+    let mut lines = BufReader::new(consumer.stdout.take().unwrap()).lines();
     for value in ["first", "second", "third"] {
         broker.ok(&["produce", "t"], value.as_bytes());
         assert_eq!(lines.next().unwrap().unwrap(), value);
     }
     let interrupted = std::process::Command::new("kill")
-        .args(["-INT", &following.id().to_string()])
+        .args(["-INT", &consumer.id().to_string()])
         .status()
         .unwrap();
     assert!(interrupted.success());
-    assert_eq!(following.wait().unwrap().code(), Some(130));
+    assert_eq!(consumer.wait().unwrap().code(), Some(130));
 }
 
 /// Stops the member as a service manager would. Without a leave, it would keep its partitions for
@@ -529,26 +529,26 @@ fn latencies_are_shown_by_stage_by_batch_and_by_core() {
 fn interactive_lines_are_sent_immediately() {
     let broker = TestBroker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
-    let mut producing = broker
+    let mut producer = broker
         .millctl(&["produce", "t"])
         .stdin(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let mut following = broker
+    let mut consumer = broker
         .millctl(&["consume", "t", "--follow", "--count", "2"])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut lines = BufReader::new(following.stdout.take().unwrap()).lines();
-    let mut input = producing.stdin.take().unwrap();
+    let mut lines = BufReader::new(consumer.stdout.take().unwrap()).lines();
+    let mut input = producer.stdin.take().unwrap();
     for line in ["one", "two"] {
         writeln!(input, "{line}").unwrap();
         assert_eq!(lines.next().unwrap().unwrap(), line);
     }
-    assert!(following.wait().unwrap().success());
+    assert!(consumer.wait().unwrap().success());
     drop(input);
-    assert!(producing.wait().unwrap().success());
+    assert!(producer.wait().unwrap().success());
 }
 
 #[test]

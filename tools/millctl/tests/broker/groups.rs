@@ -38,7 +38,7 @@ fn describe(broker: &TestBroker, group: &str) -> Value {
     json(&broker.ok(&["group", "describe", group, "--json"], b""))
 }
 
-/// Topic, partition and this number of each line.
+/// Returns this numeric field of each row.
 fn column(rows: &Value, name: &str) -> Vec<Option<u64>> {
     let rows = rows.as_array().unwrap();
     rows.iter().map(|row| row[name].as_u64()).collect()
@@ -274,18 +274,19 @@ fn instances_share_the_partitions_and_an_active_group_cannot_be_reset() {
     broker.ok(&["produce", "t", "--partition", "3"], b"one\n");
     assert_eq!(first.1.next().unwrap().unwrap(), "one");
     let second = ConsumerProcess::start(&broker, &["--instance", "till-1"]);
-    let shares = |described: &Value| -> Vec<usize> {
+    let assignment_sizes = |described: &Value| -> Vec<usize> {
         let members = described["members"].as_array().unwrap();
-        let reads = |member: &Value| {
+        let partition_count = |member: &Value| {
             member["current"][0]["partitions"]
                 .as_array()
                 .map_or(0, Vec::len)
         };
-        members.iter().map(reads).collect()
+        members.iter().map(partition_count).collect()
     };
     let described = eventually("each member has two partitions", || {
         let described = describe(&broker, "g");
-        (shares(&described) == [2, 2] && described["state"] == "Stable").then_some(described)
+        (assignment_sizes(&described) == [2, 2] && described["state"] == "Stable")
+            .then_some(described)
     });
     let rows = described["offsets"].as_array().unwrap();
     let readers: BTreeSet<_> = rows
@@ -322,7 +323,7 @@ fn instances_share_the_partitions_and_an_active_group_cannot_be_reset() {
     });
     first.interrupt();
     eventually("one member has all partitions", || {
-        shares(&describe(&broker, "g")) == [4]
+        assignment_sizes(&describe(&broker, "g")) == [4]
     });
     second.interrupt();
     // A static member remains until its session expires.
@@ -401,19 +402,19 @@ async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-async fn share(broker: &TestBroker, sizes: &[usize]) {
+async fn wait_for_assignment(broker: &TestBroker, sizes: &[usize]) {
     let client = Client::connect(broker.options()).await.unwrap();
     let started_at = Instant::now();
     loop {
         let group = client.describe_group("g").await.unwrap();
         let partitions = |topic: &millrace_wire::TopicPartitions| topic.partitions.len();
-        let mut shares: Vec<usize> = group
+        let mut assignment_sizes: Vec<usize> = group
             .members
             .iter()
             .map(|member| member.current.iter().map(partitions).sum())
             .collect();
-        shares.sort_unstable();
-        if shares == sizes {
+        assignment_sizes.sort_unstable();
+        if assignment_sizes == sizes {
             return client.close().await;
         }
         assert!(
@@ -440,7 +441,7 @@ async fn every_record_is_seen_when_any_member_leaves() {
     let leaving = Member::start(&broker, "leaving", &seen).await;
     let crashing = Member::start(&broker, "crashing", &seen).await;
     let staying = Member::start(&broker, "staying", &seen).await;
-    share(&broker, &[2, 2, 2]).await;
+    wait_for_assignment(&broker, &[2, 2, 2]).await;
     produce(&broker, 1_200).await;
     wait_until("the first part", || count() == 1_200).await;
     let readers: BTreeSet<_> = seen.lock().unwrap().values().flatten().copied().collect();
@@ -449,7 +450,7 @@ async fn every_record_is_seen_when_any_member_leaves() {
     let (client, consumer) = leaving.stop().await;
     consumer.close().await.unwrap();
     client.close().await;
-    share(&broker, &[3, 3]).await;
+    wait_for_assignment(&broker, &[3, 3]).await;
     produce(&broker, 600).await;
     wait_until("the second part", || count() == 1_800).await;
 
@@ -457,7 +458,7 @@ async fn every_record_is_seen_when_any_member_leaves() {
     let (client, consumer) = crashing.stop().await;
     client.close().await;
     drop(consumer);
-    share(&broker, &[6]).await;
+    wait_for_assignment(&broker, &[6]).await;
     produce(&broker, 600).await;
     wait_until("the third part", || count() == 2_400).await;
 

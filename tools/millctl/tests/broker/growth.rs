@@ -75,7 +75,7 @@ impl GrowingCluster {
     }
 
     /// Returns the settings of a cluster member that knows only broker `bootstrap_broker`.
-    fn member(&self, id: usize, bootstrap_broker: usize, cluster: &str) -> Vec<String> {
+    fn member_settings(&self, id: usize, bootstrap_broker: usize, cluster: &str) -> Vec<String> {
         let certs = self.dir.path().join("certs");
         let file = |name: &str| certs.join(name).display().to_string();
         let settings = [
@@ -102,7 +102,7 @@ impl GrowingCluster {
     }
 
     fn join(&mut self, bootstrap_broker: usize, cluster: &str) {
-        let settings = self.member(self.commands.len(), bootstrap_broker, cluster);
+        let settings = self.member_settings(self.commands.len(), bootstrap_broker, cluster);
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
         self.add(&settings);
         self.start(self.commands.len() - 1);
@@ -115,7 +115,7 @@ impl GrowingCluster {
         self.stop(0);
 
         certs(&self.dir.path().join("certs"), &cluster);
-        let settings = self.member(0, 0, &cluster);
+        let settings = self.member_settings(0, 0, &cluster);
         self.commands[0]
             .args
             .extend(settings.iter().map(OsString::from));
@@ -148,8 +148,8 @@ impl GrowingCluster {
     }
 
     fn ok(&self, broker: usize, args: &[&str], stdin: &[u8]) -> Vec<u8> {
-        let done = self.millctl(broker, args, stdin);
-        done.unwrap_or_else(|error| panic!("{args:?}: {error}"))
+        let result = self.millctl(broker, args, stdin);
+        result.unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
     fn json(&self, broker: usize, args: &[&str]) -> Option<Value> {
@@ -432,7 +432,7 @@ fn two_clusters_with_one_id_do_not_merge_and_report_the_conflict() {
     let voters = (0..3).map(|id| format!("{id}@{}", brokers.commands[id].quic));
     let voters = voters.collect::<Vec<_>>().join(",");
     for id in 1..=2 {
-        let mut settings = brokers.member(id, 0, &cluster);
+        let mut settings = brokers.member_settings(id, 0, &cluster);
         settings[5].clone_from(&voters);
         let settings = settings.iter().map(OsString::from);
         brokers.commands[id].args.extend(settings);
@@ -443,7 +443,7 @@ fn two_clusters_with_one_id_do_not_merge_and_report_the_conflict() {
 
     // Use the configuration that every broker should have had.
     for (id, args) in standalone_args.into_iter().enumerate() {
-        let settings = brokers.member(id, 0, &cluster);
+        let settings = brokers.member_settings(id, 0, &cluster);
         brokers.commands[id].args = args;
         let settings = settings.iter().map(OsString::from);
         brokers.commands[id].args.extend(settings);

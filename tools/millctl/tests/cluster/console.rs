@@ -31,7 +31,7 @@ fn column<'a>(response: &'a Value, list: &str, field: &str) -> Vec<&'a Value> {
     rows.map(|row| &row[field]).collect()
 }
 
-fn filled() -> Cluster {
+fn cluster_with_records() -> Cluster {
     let cluster = Cluster::start();
     let topic = json!({
         "name": "orders", "partitions": PARTITIONS, "replication_factor": 1, "configs": {"min.insync.replicas": "1"},
@@ -50,15 +50,15 @@ fn filled() -> Cluster {
     for partition in 0..PARTITIONS {
         let record =
             json!({"partition": partition, "key": "k", "value": format!("value {partition}")});
-        let done = change(&cluster, 2, "POST topics/orders/records", &record);
-        assert_eq!(done["offset"], "0", "{done}");
+        let response = change(&cluster, 2, "POST topics/orders/records", &record);
+        assert_eq!(response["offset"], "0", "{response}");
     }
     cluster
 }
 
 #[test]
 fn every_broker_shows_the_whole_cluster() {
-    let cluster = filled();
+    let cluster = cluster_with_records();
     // The first group creates the offsets topic.
     let mut first = cluster.consume(&["orders", "--group", "group-0", "--count", "6"]);
     // The consumer leaves the group and exits after the last record.
@@ -78,11 +78,11 @@ fn every_broker_shows_the_whole_cluster() {
         assert_eq!(values, PARTITIONS as usize, "broker {broker}: {records}");
         assert_eq!(records["missing"], Value::Null, "{records}");
         // A broker's view of the groups may be as old as its last refresh.
-        let one = eventually("the groups are known", || {
-            let one = get(&cluster, broker, "topics/orders/records/5/0");
-            (one["read_by"].as_array().unwrap().len() == GROUPS).then_some(one)
+        let record = eventually("the groups are known", || {
+            let record = get(&cluster, broker, "topics/orders/records/5/0");
+            (record["read_by"].as_array().unwrap().len() == GROUPS).then_some(record)
         });
-        assert_eq!(one["value"], "value 5");
+        assert_eq!(record["value"], "value 5");
         let value = get(&cluster, broker, "topics/orders/records/4/0/value");
         assert_eq!(value, "value 4");
 
@@ -140,8 +140,8 @@ fn the_doctor_covers_all_brokers_and_names_a_dead_one() {
     let cluster = Cluster::start();
     let expect = |exit_code, observed: Value, missing: Value| {
         eventually("both diagnoses cover the running brokers", || {
-            let (code, of_millctl) = cluster.doctor();
-            let reports = [of_millctl, get(&cluster, 1, "doctor?seconds=1")];
+            let (code, millctl_report) = cluster.doctor();
+            let reports = [millctl_report, get(&cluster, 1, "doctor?seconds=1")];
             let covers =
                 |it: &Value| it["brokers"] == observed && it["missing"][0]["broker"] == missing;
             (code == Some(exit_code) && reports.iter().all(covers)).then_some(())
@@ -158,7 +158,7 @@ fn the_doctor_covers_all_brokers_and_names_a_dead_one() {
 
 #[test]
 fn an_unresponsive_broker_is_reported_and_does_not_block_responses() {
-    let cluster = filled();
+    let cluster = cluster_with_records();
     cluster.signal(3, "-STOP");
     let response = eventually("the third broker is reported missing", || {
         let response = get(&cluster, 1, "cluster");

@@ -124,8 +124,8 @@ impl TestCluster {
             ("--kafka", "none"),
             ("--http", "none"),
         ];
-        let is_over = |key: &str| overrides.iter().any(|(other, _)| *other == key);
-        let defaults = defaults.iter().filter(|(key, _)| !is_over(key));
+        let is_overridden = |key: &str| overrides.iter().any(|(other, _)| *other == key);
+        let defaults = defaults.iter().filter(|(key, _)| !is_overridden(key));
         serve(&config)
             .args(
                 defaults

@@ -54,9 +54,12 @@ fn consumers_read_from_a_follower_in_their_rack() {
     }
 
     // The leader redirects a client that sends its rack and supports redirection.
-    let sent = fetch(&cluster, 1, WITH_RACK, "rack-2", 0);
-    assert_code(&sent, ErrorCode::None);
-    assert_eq!((sent.preferred_read_replica, sent.records.len()), (2, 0));
+    let redirect = fetch(&cluster, 1, WITH_RACK, "rack-2", 0);
+    assert_code(&redirect, ErrorCode::None);
+    assert_eq!(
+        (redirect.preferred_read_replica, redirect.records.len()),
+        (2, 0)
+    );
     for (version, rack) in [
         (WITH_RACK, ""),
         (WITH_RACK, "rack-1"),
@@ -117,8 +120,8 @@ fn consumers_read_from_a_follower_in_their_rack() {
     let from_leader = fetch(&cluster, 1, WITH_RACK, "rack-9", 0);
     assert_eq!(client::records(&from_leader).len(), 4);
     eventually("the follower back in its rack", || {
-        let sent = fetch(&cluster, 1, WITH_RACK, "rack-3", 0);
-        sent.preferred_read_replica == 3
+        let redirect = fetch(&cluster, 1, WITH_RACK, "rack-3", 0);
+        redirect.preferred_read_replica == 3
     });
     cluster.signal(3, "-KILL");
     eventually("the leader serving the rack of a dead broker", || {
@@ -202,8 +205,8 @@ fn the_load_generator_follows_leaders() {
         cluster.load("e2e --partitions 3 --replicas 3 --producers 3 --rate 300 --count 1200");
     std::thread::sleep(Duration::from_secs(2));
     cluster.signal(3, "-TERM");
-    let done = load.wait_with_output().unwrap();
-    let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
+    let output = load.wait_with_output().unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let lost = &report["lost"];
     for counter in ["unanswered", "undelivered", "unsent"] {
         assert_eq!(lost[counter], 0, "{counter}: {lost}");
@@ -231,8 +234,8 @@ fn a_rejection_by_a_follower_names_the_leader() {
         let leader = rejected.current_leader;
         (endpoints, (leader.leader_id, leader.leader_epoch))
     };
-    let at = vec![(1, cluster.kafka_port(1))];
-    assert_eq!(produce(10), (at, reported));
+    let expected_endpoints = vec![(1, cluster.kafka_port(1))];
+    assert_eq!(produce(10), (expected_endpoints, reported));
     assert_eq!(
         produce(9),
         (vec![], (-1, -1)),
@@ -286,7 +289,7 @@ fn reassign(
     ErrorCode::from_i16(response.responses[0].partitions[0].error_code)
 }
 
-fn reassigning(cluster: &Cluster) -> Vec<OngoingTopicReassignment> {
+fn ongoing_reassignments(cluster: &Cluster) -> Vec<OngoingTopicReassignment> {
     let request = ListPartitionReassignmentsRequest::default();
     let Response::ListPartitionReassignments(response) = cluster.connect(1).call(0, request) else {
         panic!("unexpected response");
@@ -368,15 +371,17 @@ fn a_cluster_is_administered_through_kafka_requests() {
         [ErrorCode::ElectionNotNeeded]
     );
 
-    quorum(&cluster);
-    features(&cluster);
+    check_quorum(&cluster);
+    check_features(&cluster);
 
     // A reassignment to a dead broker continues until it is cancelled.
     assert_eq!(
         reassign(&cluster, TOPIC, Some(&[2, 1]), true),
         ErrorCode::None
     );
-    eventually("the end of a move", || reassigning(&cluster).is_empty());
+    eventually("the end of a move", || {
+        ongoing_reassignments(&cluster).is_empty()
+    });
     assert_eq!(cluster.partition(3, TOPIC).replica_nodes, [2, 1]);
     assert_eq!(unregister(&cluster, 3), ErrorCode::InvalidRequest);
     assert_eq!(unregister(&cluster, 9), ErrorCode::BrokerIdNotRegistered);
@@ -387,7 +392,7 @@ fn a_cluster_is_administered_through_kafka_requests() {
         ErrorCode::None
     );
     // The request went to a different broker than the one that reports it.
-    let moving = eventually("a move", || reassigning(&cluster).pop());
+    let moving = eventually("a move", || ongoing_reassignments(&cluster).pop());
     let [moving] = &moving.partitions[..] else {
         panic!("{moving:?}");
     };
@@ -402,11 +407,11 @@ fn a_cluster_is_administered_through_kafka_requests() {
     );
     assert_eq!(reassign(&cluster, TOPIC, None, true), ErrorCode::None);
     eventually("a cancelled reassignment", || {
-        reassigning(&cluster).is_empty()
+        ongoing_reassignments(&cluster).is_empty()
     });
     assert_eq!(unregister(&cluster, 3), ErrorCode::None);
     eventually("the removal of the broker", || {
-        let brokers = cluster.brokers_known(1, true);
+        let brokers = cluster.known_brokers(1, true);
         brokers
             .iter()
             .map(|broker| broker.broker_id)
@@ -416,7 +421,7 @@ fn a_cluster_is_administered_through_kafka_requests() {
 }
 
 /// Checks that every broker reports the leader's view of the quorum.
-fn quorum(cluster: &Cluster) {
+fn check_quorum(cluster: &Cluster) {
     let send = |broker, topic: &str| {
         let request = DescribeQuorumRequest {
             topics: vec![DescribeQuorumTopic {
@@ -470,7 +475,7 @@ fn quorum(cluster: &Cluster) {
     );
 }
 
-fn features(cluster: &Cluster) {
+fn check_features(cluster: &Cluster) {
     let request = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),

@@ -29,7 +29,7 @@ fn first_segment(cluster: &Cluster, broker: usize) -> PathBuf {
 }
 
 /// Starts a cluster with one batch for each record of `len` bytes.
-fn filled(len: usize) -> Cluster {
+fn cluster_with_records(len: usize) -> Cluster {
     let cluster = Cluster::start_with(&[("journal", "\"on\"")]);
     cluster.create("orders", &[1, 2, 3]);
     for _ in 0..RECORDS {
@@ -56,7 +56,7 @@ fn check_records(cluster: &Cluster) {
 
 #[test]
 fn the_survivor_of_a_lost_quorum_restores_the_cluster() {
-    let mut cluster = filled(10);
+    let mut cluster = cluster_with_records(10);
     cluster.kill_all();
     fs::remove_dir_all(data_dir(&cluster, 2)).unwrap();
     fs::remove_dir_all(data_dir(&cluster, 3).join("metadata")).unwrap();
@@ -113,7 +113,7 @@ fn a_recovered_cluster_takes_its_object_store_over() {
 
 #[test]
 fn a_broker_copies_its_journal_records_and_metadata_from_the_others() {
-    let mut cluster = filled(10);
+    let mut cluster = cluster_with_records(10);
     cluster.kill_all();
     for folder in ["journal", "metadata"] {
         fs::rename(
@@ -129,7 +129,7 @@ fn a_broker_copies_its_journal_records_and_metadata_from_the_others() {
 #[test]
 fn verify_repairs_another_batch_on_each_replica() {
     const LEN: usize = 100_000;
-    let mut cluster = filled(LEN);
+    let mut cluster = cluster_with_records(LEN);
     for broker in 1..=3 {
         cluster.stop(broker);
         let segment = first_segment(&cluster, broker);
@@ -165,7 +165,7 @@ fn verify_repairs_another_batch_on_each_replica() {
 
 #[test]
 fn verify_reports_a_valid_batch_that_differs_between_replicas() {
-    let mut cluster = filled(10);
+    let mut cluster = cluster_with_records(10);
     cluster.run(1, "cluster verify", "").unwrap();
     cluster.stop(2);
     let segment = first_segment(&cluster, 2);
@@ -231,7 +231,7 @@ fn a_waiting_leader_remembers_its_loss_across_a_restart() {
 
 #[test]
 fn a_cluster_without_metadata_is_recovered_from_the_logs_of_one_broker() {
-    let mut cluster = filled(10);
+    let mut cluster = cluster_with_records(10);
     (1..=3).for_each(|it| cluster.stop(it));
     for broker in 1..=3 {
         fs::remove_dir_all(data_dir(&cluster, broker).join("metadata")).unwrap();
@@ -253,7 +253,7 @@ fn a_cluster_without_metadata_is_recovered_from_the_logs_of_one_broker() {
 
 #[test]
 fn a_lost_metadata_directory_is_replaced() {
-    let mut cluster = filled(10);
+    let mut cluster = cluster_with_records(10);
     let (lost, other) = (data_dir(&cluster, 3), cluster.dir().join("other"));
     cluster.edit_config(3, |text| {
         *text += &format!("data.dirs = \"{},{}\"\n", lost.display(), other.display())

@@ -251,7 +251,7 @@ impl Cluster {
     }
 
     /// Returns the brokers that a broker knows, optionally including fenced ones.
-    pub(crate) fn brokers_known(&self, broker: usize, fenced: bool) -> Vec<DescribeClusterBroker> {
+    pub(crate) fn known_brokers(&self, broker: usize, fenced: bool) -> Vec<DescribeClusterBroker> {
         let request = DescribeClusterRequest {
             endpoint_type: 1,
             include_fenced_brokers: fenced,
@@ -265,7 +265,7 @@ impl Cluster {
 
     pub(crate) fn is_fenced(&self, id: i32) -> bool {
         let is_listed = |fenced| {
-            let brokers = self.brokers_known(1, fenced);
+            let brokers = self.known_brokers(1, fenced);
             brokers.into_iter().find(|broker| broker.broker_id == id)
         };
         is_listed(false).is_none() && is_listed(true).is_some_and(|broker| broker.is_fenced)

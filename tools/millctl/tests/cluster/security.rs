@@ -39,8 +39,8 @@ fn idle_brokers_are_silent_and_suspect_no_peer() {
         ("security", "\"required\""),
         ("bootstrap.user.file", &format!("{admin:?}")),
     ]);
-    let all_know_all = || (1..=3).all(|broker| broker_count(&cluster, broker) == 3);
-    eventually("an administrator who logs in", all_know_all);
+    let is_cluster_complete = || (1..=3).all(|broker| broker_count(&cluster, broker) == 3);
+    eventually("an administrator who logs in", is_cluster_complete);
     let logs = || [1, 2, 3].map(|broker| cluster.log(broker));
     // Wait for the startup messages.
     std::thread::sleep(Duration::from_secs(1));
@@ -49,7 +49,7 @@ fn idle_brokers_are_silent_and_suspect_no_peer() {
     for (before, after) in before.iter().zip(logs()) {
         assert_eq!(after.strip_prefix(before.as_str()), Some(""));
     }
-    assert!(all_know_all());
+    assert!(is_cluster_complete());
 }
 
 /// All brokers first trust both CAs, then get certificates from the new one, and then drop the old
@@ -78,11 +78,11 @@ fn a_rolling_ca_replacement_rejects_no_connection() {
     };
     trust(&cluster, &bundle);
     for broker in 1..=3 {
-        let terms = CertificateSpec {
+        let spec = CertificateSpec {
             hosts: Vec::new(),
             days: 30,
         };
-        let created = ca.issue(BrokerId(broker), &terms).unwrap();
+        let created = ca.issue(BrokerId(broker), &spec).unwrap();
         let path = certs.join(format!("broker-{broker}"));
         fs::copy(created.key, path.join("key.pem")).unwrap();
         fs::copy(created.certificate, path.join("cert.pem")).unwrap();
@@ -94,8 +94,8 @@ fn a_rolling_ca_replacement_rejects_no_connection() {
     }
     trust(&cluster, &ca.file());
     cluster.restart(1);
-    let done = load.wait_with_output().unwrap();
-    let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
+    let output = load.wait_with_output().unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["errors"], serde_json::json!({}));
     assert_eq!(report["records"], 3600);
     for broker in 1..=3 {

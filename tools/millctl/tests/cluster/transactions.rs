@@ -5,7 +5,7 @@ use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequen
 use millrace_testkit::client::{self, Kafka};
 use millrace_testkit::poll::eventually_within;
 use millrace_testkit::transactional_producer::{
-    COMMITTED, Flow, Producer, UNCOMMITTED, end_for, try_seen,
+    COMMITTED, Flow, Producer, UNCOMMITTED, end_for, try_visible_values,
 };
 
 use super::rig::{Cluster, TIMEOUT};
@@ -16,7 +16,7 @@ const TRANSACTION: i8 = 1;
 /// Asks a broker for the coordinator of a group or transactional id.
 pub(super) fn coordinator(
     cluster: &Cluster,
-    requested: usize,
+    broker: usize,
     key_type: i8,
     key: &str,
 ) -> Option<usize> {
@@ -25,7 +25,7 @@ pub(super) fn coordinator(
         coordinator_keys: vec![key.to_owned()],
         ..Default::default()
     };
-    let Response::FindCoordinator(response) = cluster.connect(requested).call(4, request) else {
+    let Response::FindCoordinator(response) = cluster.connect(broker).call(4, request) else {
         panic!("unexpected response");
     };
     let response = &response.coordinators[0];
@@ -250,7 +250,7 @@ fn a_commit_completes_despite_a_coordinator_crash() {
                 "the end of both transactions in each replica",
                 || {
                     let mut kafka = cluster.connect(broker);
-                    let seen = try_seen(&mut kafka, topic, COMMITTED).ok()?;
+                    let seen = try_visible_values(&mut kafka, topic, COMMITTED).ok()?;
                     assert!(!seen.contains(&"lost".to_owned()));
                     (seen == ["kept", "kept"]).then_some(())
                 },

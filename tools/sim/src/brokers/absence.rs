@@ -16,7 +16,7 @@ use super::client::{Client, Link, PRODUCE, pause};
 use super::faults::Fault;
 use super::fetched::{FETCH, FetchParams, IsolationLevel, next_batch, partition_of};
 use super::history::History;
-use super::machine::{End, Machine};
+use super::machine::{Machine, Termination};
 use super::requests;
 use super::topics::{code_of, create};
 use crate::trace::{Violation, ensure};
@@ -40,7 +40,7 @@ const FILLER: &[u8] = b"filler";
 const FILLERS: u64 = 60;
 
 /// The timeout for each step.
-const STEP: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl History {
     /// Runs the scenario and returns the number of acknowledged records.
@@ -53,8 +53,8 @@ impl History {
             create(&client, TOPIC, PARTITIONS, 3, &SETTINGS).await;
             write(&client, DELETED, Some(b"a value")).await;
         })?;
-        offline.end(&self.world, End::Kill, random);
-        self.setting.faults.borrow_mut().add(Fault::LongAbsence);
+        offline.terminate(&self.world, Termination::Kill, random);
+        self.context.faults.borrow_mut().add(Fault::LongAbsence);
         self.step("the keys were not deleted", |client| async move {
             write(&client, DELETED, None).await;
             for _ in 0..FILLERS {
@@ -83,8 +83,8 @@ impl History {
         failure: &str,
         work: impl FnOnce(Client) -> F,
     ) -> Result<T, Violation> {
-        let done = self.client(work(self.setting.client.clone()));
-        self.wait_for(&done, self.world.age() + STEP, failure)
+        let outcome = self.client(work(self.context.client.clone()));
+        self.wait_for(&outcome, self.world.age() + STEP_TIMEOUT, failure)
     }
 }
 
@@ -136,7 +136,7 @@ async fn fetch(broker: SocketAddr, partition: i32, from: u64) -> Option<Bytes> {
         topic: TOPIC,
         partition,
         from,
-        view: IsolationLevel::Committed,
+        isolation_level: IsolationLevel::Committed,
         leader_epoch: -1,
         max_bytes: 1 << 20,
         wait: Duration::from_millis(100),

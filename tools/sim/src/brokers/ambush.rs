@@ -24,7 +24,7 @@ const MAX_DELAYS: [(&str, Duration); 2] = [
 
 /// The faults applied in turn to joining replicas. One makes the replica ineligible, so the
 /// proposal is rejected; the next makes it fall behind.
-const TO_JOINER: [Fault; 6] = [
+const JOINER_FAULTS: [Fault; 6] = [
     Fault::Restart,
     Fault::Pause,
     Fault::Restart,
@@ -35,10 +35,10 @@ const TO_JOINER: [Fault; 6] = [
 
 impl History {
     /// Enables or disables the delays.
-    pub(super) fn set_isr_delays(&self, are_set: bool) {
+    pub(super) fn set_isr_delays(&self, are_enabled: bool) {
         for (name, max_delay) in MAX_DELAYS {
             self.world
-                .set_fault_point(name, are_set.then_some(max_delay));
+                .set_fault_point(name, are_enabled.then_some(max_delay));
         }
     }
 
@@ -49,9 +49,9 @@ impl History {
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) {
-        self.setting.faults.borrow_mut().add(Fault::LateProposal);
+        self.context.faults.borrow_mut().add(Fault::LateProposal);
         let leader = BrokerId(fault_point.process.0);
-        let mut leader_replicas = self.machine(leader).replicas(self.setting.topic);
+        let mut leader_replicas = self.machine(leader).replicas(self.context.topic);
         leader_replicas.retain(|it| it.log.companion_kind().is_none());
         leader_replicas.retain(|it| {
             it.state.leader == Some(leader) && out_of_sync_replicas(it).next().is_some()
@@ -64,7 +64,7 @@ impl History {
             joiners.retain(|id| self.machine(*id).is_up());
             if let Some(joiner) = random.choice(joiners) {
                 let round = self.isr_faults.replace(self.isr_faults.get() + 1);
-                let fault = TO_JOINER[round % TO_JOINER.len()];
+                let fault = JOINER_FAULTS[round % JOINER_FAULTS.len()];
                 nemesis.inject(&self.world, fault, self.machine(joiner));
             }
             return;
@@ -72,8 +72,8 @@ impl History {
         for ReplicaView { log, state, .. } in leader_replicas {
             let mut replicas = state.replicas;
             replicas.sort_by_key(|id| (*id != leader, !state.in_sync.contains(id)));
-            let setting = self.setting.clone();
-            self.client(async move { operator::move_leadership(&setting, log, replicas).await });
+            let context = self.context.clone();
+            self.client(async move { operator::move_leadership(&context, log, replicas).await });
         }
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use millrace_kafka::FetchRequest;
 use millrace_model::{BatchHeader, ErrorCode};
 
-use super::client::{Client, Link, PRODUCE, UNANSWERED, pause};
+use super::client::{Client, Link, MAX_RESPONSE_TIME, PRODUCE, pause};
 use super::fetched::next_batch;
-use super::machine::{End, Machine};
+use super::machine::{Machine, Termination};
 use super::requests;
 use super::scripted::ScriptedCluster;
 use super::topics::{code_of, create, produce_filler, ready_leader};
@@ -62,9 +62,9 @@ impl BacklogRead {
         let cluster = ScriptedCluster::start(TOPIC, SEED, 1, self.shards, &settings);
         let (client, machine) = (&cluster.client, &cluster.machines[0]);
         cluster.complete_within(LIMIT, self.produce(client.clone()));
-        machine.end(
+        machine.terminate(
             &cluster.world,
-            End::Kill,
+            Termination::Kill,
             &mut fastrand::Rng::with_seed(SEED),
         );
         machine.start(&cluster.world);
@@ -92,7 +92,7 @@ impl BacklogRead {
         let mut link = self.recover(&client, &ends).await;
         machine.pace.delay_reads();
         machine.pace.take_read_bytes();
-        let (mut positions, mut turns) = (vec![0; ends.len()], vec![0; ends.len()]);
+        let (mut positions, mut response_counts) = (vec![0; ends.len()], vec![0; ends.len()]);
         let (mut totals, mut session_id, mut session_epoch) = (ReadTotals::default(), 0, 0);
         while positions != ends {
             let request = FetchRequest {
@@ -100,13 +100,13 @@ impl BacklogRead {
                 session_epoch,
                 ..self.request(&positions)
             };
-            let response = link.call_within(FETCH, request, UNANSWERED).await;
+            let response = link.call_within(FETCH, request, MAX_RESPONSE_TIME).await;
             let response = response.expect("the broker responds");
             (session_id, session_epoch) = (response.session_id, session_epoch + 1);
             let mut response_len = 0;
             for data in response.responses.into_iter().flat_map(|it| it.partitions) {
                 let index = data.partition_index.unsigned_abs() as usize;
-                turns[index] += u64::from(!data.records.is_empty());
+                response_counts[index] += u64::from(!data.records.is_empty());
                 let (mut rest, before) = (data.records.into_bytes(), response_len);
                 while let Some(batch) = next_batch(&mut rest) {
                     let header = BatchHeader::parse(&batch).expect("the batch is valid");
@@ -121,8 +121,8 @@ impl BacklogRead {
             assert!(response_len > 0, "{self:?}");
             totals.delivered_bytes += u64::from(response_len.unsigned_abs());
             totals.fetches += 1;
-            if turns.contains(&0) {
-                totals.lead = turns.iter().copied().fold(0, u64::max);
+            if response_counts.contains(&0) {
+                totals.lead = response_counts.iter().copied().fold(0, u64::max);
             }
         }
         totals.device_bytes = machine.pace.take_read_bytes();
@@ -132,7 +132,7 @@ impl BacklogRead {
     /// Returns a connection once all logs are open, so that their recovery is not counted.
     async fn recover(self, client: &Client, ends: &[u64]) -> Link {
         loop {
-            if let Some(mut link) = client.any().await
+            if let Some(mut link) = client.connect_to_any().await
                 && let Some(response) = link.call(FETCH, self.request(ends)).await
                 && response.responses[0]
                     .partitions

@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_model::ErrorCode;
 
 use super::client::{Client, Link, PRODUCE};
-use super::machine::{End, Machine};
+use super::machine::{Machine, Termination};
 use super::scripted::{ScriptedCluster, TIMEOUT};
 use super::topics::{code_of, create, produce_filler, ready_leader};
 
@@ -19,13 +19,13 @@ const BATCHES: u64 = 5;
 const BATCH_LEN: usize = 250_000;
 
 /// Slow enough to be the bottleneck, but not a disk fault.
-const SLOWER_BY: Duration = Duration::from_millis(30);
+const DISK_DELAY: Duration = Duration::from_millis(30);
 
 /// The leaders do not throttle, so only the follower paces the catch-up.
 const SETTINGS: &str = "shard.memory.bytes = \"8MiB\"\nreplica.catch.up.max.slowdown = -1";
 
 /// Long enough for the follower to subscribe to its partitions, but not a disk fault.
-const HANG: Duration = Duration::from_millis(500);
+const HANG_TIME: Duration = Duration::from_millis(500);
 
 /// Returns the mean bytes of backlog that a follower with a slow disk stores while one live batch
 /// waits for it.
@@ -41,13 +41,17 @@ pub fn bytes_per_live_batch(seed: u64) -> u64 {
         world,
     } = &cluster;
     let mut link = cluster.complete(create_topics(client.clone()));
-    let at = machines.iter().position(|it| it.kafka() == link.to());
+    let at = machines.iter().position(|it| it.kafka() == link.address());
     let at = at.expect("a broker leads");
     let (leader, follower) = (&machines[at], &machines[(at + 1) % machines.len()]);
 
-    follower.end(world, End::Kill, &mut fastrand::Rng::with_seed(seed));
+    follower.terminate(
+        world,
+        Termination::Kill,
+        &mut fastrand::Rng::with_seed(seed),
+    );
     cluster.complete(write_backlog(client.clone(), BATCHES));
-    follower.pace.slow_down(SLOWER_BY);
+    follower.pace.slow_down(DISK_DELAY);
     follower.start(world);
     assert!(world.run_until(TIMEOUT, || is_in_sync(leader, LIVE)));
 
@@ -84,10 +88,14 @@ pub fn concurrent_reads(seed: u64) -> u64 {
     } = &cluster;
     cluster.complete(create_topics(client.clone()));
     let (leader, follower) = (&machines[0], &machines[1]);
-    follower.end(world, End::Kill, &mut fastrand::Rng::with_seed(seed));
+    follower.terminate(
+        world,
+        Termination::Kill,
+        &mut fastrand::Rng::with_seed(seed),
+    );
     cluster.complete(write_backlog(client.clone(), 1));
     // The other follower may still be reading.
-    world.run_for(HANG);
+    world.run_for(HANG_TIME);
 
     leader.pace.delay_reads();
     leader.pace.take_read_bytes();
@@ -100,7 +108,7 @@ pub fn concurrent_reads(seed: u64) -> u64 {
     });
     assert!(has_started, "the backlog is not read from the disk");
     leader.pace.hang(true);
-    world.run_for(HANG);
+    world.run_for(HANG_TIME);
     started += leader.pace.take_read_bytes();
     leader.pace.hang(false);
 

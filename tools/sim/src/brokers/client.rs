@@ -23,7 +23,7 @@ use super::metadata_checker::MetadataChecker;
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An upper bound on the response time on an intact connection, under any fault.
-pub(super) const UNANSWERED: Duration = Duration::from_secs(20);
+pub(super) const MAX_RESPONSE_TIME: Duration = Duration::from_secs(20);
 
 /// Bytes read at a time.
 const READ_LEN: usize = 64 << 10;
@@ -50,7 +50,7 @@ pub(super) struct Link {
     send: Outgoing,
     recv: Incoming,
     received: BytesMut,
-    next: i32,
+    next_correlation_id: i32,
     /// Whether a response timed out. The connection is then unusable, because that response could
     /// be mistaken for the next.
     has_timed_out: bool,
@@ -74,7 +74,7 @@ impl Link {
                 send,
                 recv,
                 received: BytesMut::new(),
-                next: 0,
+                next_correlation_id: 0,
                 has_timed_out: false,
                 name: name.to_owned(),
                 to,
@@ -84,7 +84,7 @@ impl Link {
     }
 
     /// Returns the broker's address.
-    pub(super) fn to(&self) -> SocketAddr {
+    pub(super) fn address(&self) -> SocketAddr {
         self.to
     }
 
@@ -96,10 +96,10 @@ impl Link {
         let header = RequestHeader {
             api: request.api(),
             version,
-            correlation_id: self.next,
+            correlation_id: self.next_correlation_id,
             client_id: Some(self.name.clone()),
         };
-        self.next += 1;
+        self.next_correlation_id += 1;
         let frame = encode_request_contiguous(&header, request)
             .expect("the request can be encoded in its version");
         with_timeout(RESPONSE_TIMEOUT, async {
@@ -243,7 +243,7 @@ impl Client {
     }
 
     /// Connects to a random known broker.
-    pub(super) async fn any(&self) -> Option<Link> {
+    pub(super) async fn connect_to_any(&self) -> Option<Link> {
         let at = self.random_broker().0 as usize - 1;
         Link::connect(self.brokers[at], &self.name).await
     }
@@ -267,8 +267,8 @@ impl Client {
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
-        let response = self.any().await?.call(METADATA, request).await?;
-        self.metadata_checker.metadata(&response);
+        let response = self.connect_to_any().await?.call(METADATA, request).await?;
+        self.metadata_checker.check_metadata(&response);
         Some(response)
     }
 
@@ -296,7 +296,7 @@ impl Client {
             key_type: kind as i8,
             ..FindCoordinatorRequest::default()
         };
-        let mut link = self.any().await?;
+        let mut link = self.connect_to_any().await?;
         let response = link.call(FIND_COORDINATOR, request).await?;
         if response.error_code != 0 {
             return None;
@@ -309,7 +309,7 @@ impl Client {
     pub(super) async fn coordinator_of(&self, group: &str) -> Option<(Link, i32)> {
         let link = self.coordinator(CoordinatorType::Group, group).await?;
         let (leader, epoch) = self.leader(OFFSETS, 0).await?;
-        (leader.to() == link.to()).then_some((link, epoch))
+        (leader.address() == link.address()).then_some((link, epoch))
     }
 
     async fn connect_to(&self, host: &str, port: i32) -> Option<Link> {

@@ -9,6 +9,7 @@ use millrace_runtime::simulated::Outcome;
 
 use super::client::{CoordinatorType, pause, retry};
 use super::consumer::Position;
+use super::context::{ClientContext, UNREPLICATED_TOPIC};
 use super::fault_free;
 use super::faults::Fault;
 use super::fetched::IsolationLevel;
@@ -20,7 +21,6 @@ use super::operator::Operator;
 use super::producer::Producer;
 use super::profile::Profile;
 use super::replicas;
-use super::setting::{ClientContext, UNREPLICATED_TOPIC};
 use super::topics::create;
 use super::transient_topics;
 use crate::trace::{Violation, ensure};
@@ -34,7 +34,7 @@ const SHORT_RETENTION: [(&str, &str); 2] = [("segment.ms", "40"), ("retention.by
 
 /// The time after the last fault within which the cluster must be healthy. Replicas may have to
 /// move first.
-pub(super) const HEAL: Duration = Duration::from_secs(120);
+pub(super) const HEAL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The interval between checks of the whole cluster.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -42,13 +42,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout for creating the additional topics of these histories.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the setting for the clients of the unreplicated topic.
-pub(super) fn unreplicated(setting: &ClientContext, profile: Option<Profile>) -> ClientContext {
-    let mut unreplicated = setting.for_topic(UNREPLICATED_TOPIC);
+/// Returns the context for the clients of the unreplicated topic.
+pub(super) fn unreplicated(context: &ClientContext, profile: Option<Profile>) -> ClientContext {
+    let mut unreplicated = context.for_topic(UNREPLICATED_TOPIC);
     if profile.is_some_and(|profile| profile.is_overloaded) {
         // With this padding, most writes need a new block.
         (unreplicated.padding, unreplicated.long_records) = (1_500, Rc::new(Cell::new(u64::MAX)));
-        unreplicated.ledger.deletes(0, u64::MAX);
+        unreplicated.ledger.record_deletion(0, u64::MAX);
     }
     unreplicated
 }
@@ -64,23 +64,23 @@ impl History {
     ) -> Result<Clients, Violation> {
         tracing::debug!(?profile, "starting a history");
         self.prepare(profile, nemesis)?;
-        let mut working = self.produce(random);
-        working.extend(self.produce_natively());
-        working.extend(self.change_cluster(profile));
+        let mut tasks = self.produce(random);
+        tasks.extend(self.produce_natively());
+        tasks.extend(self.change_cluster(profile));
         let mut readers = self.consume();
         readers.extend(self.consume_natively());
-        if profile.has_ambushes {
+        if profile.has_isr_faults {
             self.set_isr_delays(true);
             // Restart a broker so that a replica has to rejoin the ISR.
             nemesis.inject_into_random(&self.world, Fault::Restart);
         }
-        let chaos_ends = self.world.age() + FAULT_PHASE;
-        while self.world.age() < chaos_ends {
+        let fault_phase_end = self.world.age() + FAULT_PHASE;
+        while self.world.age() < fault_phase_end {
             let next = Duration::from_millis(random.u64(..profile.max_fault_interval_ms));
             self.advance_with_triggers(self.world.age() + next, nemesis, random)?;
             nemesis.inject_fault(&self.world);
             if profile.has_low_memory && random.u8(..4) == 0 {
-                self.setting.long_records.set(BURST_RECORDS);
+                self.context.long_records.set(BURST_RECORDS);
             }
         }
         self.set_isr_delays(false);
@@ -89,7 +89,7 @@ impl History {
         if random.u8(..4) == 0 {
             nemesis.inject_into_random(&self.world, Fault::FailingOpen);
         }
-        Ok((working, readers))
+        Ok((tasks, readers))
     }
 
     /// Advances time to `until`, injecting faults at the trigger points that clients and brokers
@@ -100,7 +100,7 @@ impl History {
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<(), Violation> {
-        let (world, fault_target) = (&self.world, &self.setting.fault_target);
+        let (world, fault_target) = (&self.world, &self.context.fault_target);
         while world.age() < until {
             let is_time = || fault_target.get().is_some() || world.has_fault_point_hit();
             self.advance_until(history::CHECK_INTERVAL, is_time)?;
@@ -117,9 +117,9 @@ impl History {
 
     /// Creates the additional topics and runs the requests that must succeed on a healthy cluster.
     fn prepare(&self, profile: Profile, nemesis: &mut Nemesis) -> Result<(), Violation> {
-        let setting = self.setting.clone();
+        let context = self.context.clone();
         let prepared = self.client(async move {
-            let client = &setting.client;
+            let client = &context.client;
             let settings: &[_] = if profile.is_overloaded {
                 &SHORT_RETENTION
             } else {
@@ -132,19 +132,19 @@ impl History {
                 pause().await;
             }
             if profile.deletes_cached {
-                fault_free::delete_cached_records(setting.clone()).await;
+                fault_free::delete_cached_records(context.clone()).await;
             }
             if profile.has_low_memory {
-                fault_free::flood(setting.clone()).await;
+                fault_free::flood(context.clone()).await;
             }
             loop {
-                let metadata = client.metadata(setting.topic).await;
+                let metadata = client.metadata(context.topic).await;
                 if let Some(metadata) = metadata.and_then(|mut metadata| metadata.topics.pop())
                     && metadata.error_code == 0
                     && let Some((unreplicated_leader, _)) =
                         client.leader(UNREPLICATED_TOPIC, 0).await
                 {
-                    break (metadata.topic_id, unreplicated_leader.to());
+                    break (metadata.topic_id, unreplicated_leader.address());
                 }
                 pause().await;
             }
@@ -152,8 +152,8 @@ impl History {
         let end = self.world.age() + SETUP_TIMEOUT;
         let (topic, unreplicated_leader) =
             self.wait_for(&prepared, end, "the cluster is not prepared")?;
-        nemesis.add_cluster_faults(topic, &self.setting.ledger);
-        nemesis.slow_down_disks(profile.slow_disks);
+        nemesis.add_cluster_faults(topic, &self.context.ledger);
+        nemesis.slow_down_disks(profile.extra_disk_latency);
         if profile.is_overloaded {
             nemesis.overload_broker(&self.world, unreplicated_leader);
         }
@@ -163,22 +163,22 @@ impl History {
     /// Advances time until a client task completes.
     pub(super) fn wait_for<T>(
         &self,
-        done: &Outcome<T>,
+        outcome: &Outcome<T>,
         end: Duration,
-        or: &str,
+        failure: &str,
     ) -> Result<T, Violation> {
         loop {
-            if let Some(done) = done.take() {
-                return Ok(done);
+            if let Some(outcome) = outcome.take() {
+                return Ok(outcome);
             }
-            ensure!(self.world.age() < end, "{or} after {end:?}");
+            ensure!(self.world.age() < end, "{failure} after {end:?}");
             self.advance(history::CHECK_INTERVAL)?;
         }
     }
 
     /// Returns the ids of all topics.
     pub(super) fn topics(&self, end: Duration) -> Result<BTreeSet<String>, Violation> {
-        let client = self.setting.client.clone();
+        let client = self.context.client.clone();
         let pending = self.client(retry(async move || client.metadata_of(None).await));
         let metadata = self.wait_for(&pending, end, "the topic ids were not reported")?;
         let topics = metadata.topics.iter();
@@ -189,41 +189,41 @@ impl History {
     /// that will finish.
     fn change_cluster(&self, profile: Profile) -> Vec<Outcome<()>> {
         for protocol in groups::members() {
-            self.client(groups::run_members(self.setting.clone(), protocol));
+            self.client(groups::run_members(self.context.clone(), protocol));
         }
         let operator = Operator {
-            setting: self.setting.clone(),
+            context: self.context.clone(),
             decommissioning: None,
         };
-        let mut working = vec![self.client(operator.run())];
+        let mut tasks = vec![self.client(operator.run())];
         // Use several producers, so that one is rejected while another continues.
         let producers = if profile.is_overloaded { 6 } else { 1 };
         for number in 1..=producers {
             let unreplicated = Producer {
-                setting: self.unreplicated.clone(),
+                context: self.unreplicated.clone(),
                 number,
                 partition: 0,
                 is_idempotent: is_idempotent(number),
             };
-            working.push(self.client(unreplicated.run()));
+            tasks.push(self.client(unreplicated.run()));
         }
         if profile.has_transient_topics {
-            working.push(self.client(transient_topics::create_and_delete(self.setting.clone())));
+            tasks.push(self.client(transient_topics::create_and_delete(self.context.clone())));
         }
-        working
+        tasks
     }
 
     /// Starts a native producer for each partition.
     fn produce_natively(&self) -> Vec<Outcome<()>> {
         let producer = |partition: i32| {
             let producer = NativeProducer {
-                setting: self.setting.clone(),
+                context: self.context.clone(),
                 number: FIRST_NATIVE + partition.unsigned_abs(),
                 partition,
             };
             self.client(producer.run())
         };
-        (0..self.setting.partitions).map(producer).collect()
+        (0..self.context.partitions).map(producer).collect()
     }
 
     /// Starts a native consumer for each partition, and a Kafka consumer for the unreplicated
@@ -232,20 +232,20 @@ impl History {
         let consumer = |partition| {
             let position = Rc::new(Cell::new(Position::default()));
             let consumer = NativeConsumer {
-                setting: self.setting.clone(),
+                context: self.context.clone(),
                 partition,
                 position: Rc::clone(&position),
             };
             self.client(consumer.run());
             Reader {
                 partition,
-                view: IsolationLevel::Committed,
+                isolation_level: IsolationLevel::Committed,
                 position,
-                ledger: Rc::clone(&self.setting.ledger),
+                ledger: Rc::clone(&self.context.ledger),
             }
         };
-        let native_consumers = (0..self.setting.partitions).map(consumer);
-        let unreplicated = self.read(&self.unreplicated, 0, IsolationLevel::All);
+        let native_consumers = (0..self.context.partitions).map(consumer);
+        let unreplicated = self.read(&self.unreplicated, 0, IsolationLevel::Uncommitted);
         native_consumers.chain([unreplicated]).collect()
     }
 
@@ -258,38 +258,38 @@ impl History {
     ) -> Result<(), Violation> {
         loop {
             nemesis.heal_due(&self.world);
-            let client = self.setting.client.clone();
+            let client = self.context.client.clone();
             let pending = self.client(async move {
                 let _ = client.compare().await;
                 client.describe().await
             });
             self.advance(CHECK_INTERVAL)?;
-            let Self { setting, .. } = self;
-            let missing = match pending.take().flatten() {
+            let Self { context, .. } = self;
+            let discrepancy = match pending.take().flatten() {
                 _ if self.machines.iter().any(|it| it.is_stopping()) => {
                     Some("a broker has not stopped".to_owned())
                 }
-                Some(cluster) => setting.quorum_requests.discrepancy(&cluster),
+                Some(cluster) => context.quorum_requests.discrepancy(&cluster),
                 None => Some("no broker describes the cluster".to_owned()),
             };
             let in_groups = || {
-                setting
+                context
                     .groups
-                    .discrepancy(setting.partitions, setting.age.get())
+                    .discrepancy(context.partitions, context.age.get())
             };
-            let Some(missing) = missing.or_else(in_groups) else {
+            let Some(discrepancy) = discrepancy.or_else(in_groups) else {
                 break;
             };
             ensure!(
                 self.world.age() < end,
-                "{HEAL:?} after the last fault: {missing}"
+                "{HEAL_TIMEOUT:?} after the last fault: {discrepancy}"
             );
             self.restart_failed(nemesis)?;
         }
-        self.setting
+        self.context
             .groups
-            .check(&self.setting.client.metadata_checker)?;
-        let read = self.client(replicas::read_retained(self.setting.clone()));
+            .check(&self.context.client.metadata_checker)?;
+        let read = self.client(replicas::read_retained(self.context.clone()));
         while !read.has_result() {
             nemesis.heal_due(&self.world);
             ensure!(

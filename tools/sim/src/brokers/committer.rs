@@ -6,15 +6,15 @@ use millrace_model::ErrorCode;
 use millrace_runtime::{random, sleep};
 
 use super::client::{CoordinatorType, Link, pause};
+use super::context::{ClientContext, TOPIC};
 use super::requests;
-use super::setting::{ClientContext, TOPIC};
 
 pub(super) const OFFSET_COMMIT: i16 = 7;
 pub(super) const OFFSET_FETCH: i16 = 7;
 
 /// A client that commits increasing offsets and checks what the coordinator returns.
 pub(super) struct Committer {
-    pub(super) setting: ClientContext,
+    pub(super) context: ClientContext,
     pub(super) group: String,
 }
 
@@ -23,7 +23,7 @@ impl Committer {
     pub(super) async fn run(self) {
         let mut next = 0;
         loop {
-            let client = &self.setting.client;
+            let client = &self.context.client;
             match client
                 .coordinator(CoordinatorType::Group, &self.group)
                 .await
@@ -40,7 +40,7 @@ impl Committer {
 
     /// Commits on one connection. Returns whether the work is finished.
     async fn commit(&self, mut link: Link, next: &mut i64) -> bool {
-        let ledger = &self.setting.ledger;
+        let ledger = &self.context.ledger;
         loop {
             let request = requests::offset_fetch(&self.group, TOPIC, 1);
             let Some(response) = link.call(OFFSET_FETCH, request).await else {
@@ -53,21 +53,21 @@ impl Committer {
             if let (0, Some(fetched)) = (response.error_code, fetched)
                 && fetched.error_code == 0
             {
-                ledger.found(&self.group, fetched.committed_offset);
-                if self.setting.is_quiet.get() {
+                ledger.check_fetched_offset(&self.group, fetched.committed_offset);
+                if self.context.is_quiet.get() {
                     return true;
                 }
             } else {
                 pause().await;
                 return false;
             }
-            ledger.committed(&self.group, *next, false);
+            ledger.record_commit(&self.group, *next, false);
             let request = requests::offset_commit(&self.group, TOPIC, [0], *next);
-            let Some(done) = link.call(OFFSET_COMMIT, request).await else {
+            let Some(commit_response) = link.call(OFFSET_COMMIT, request).await else {
                 return false;
             };
-            match ErrorCode::from_i16(done.topics[0].partitions[0].error_code) {
-                ErrorCode::None => ledger.committed(&self.group, *next, true),
+            match ErrorCode::from_i16(commit_response.topics[0].partitions[0].error_code) {
+                ErrorCode::None => ledger.record_commit(&self.group, *next, true),
                 _ => {
                     pause().await;
                     return false;

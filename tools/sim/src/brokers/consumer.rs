@@ -8,8 +8,8 @@ use millrace_kafka::PartitionData;
 use millrace_model::ErrorCode;
 
 use super::client::{Link, pause};
+use super::context::ClientContext;
 use super::fetched::{FETCH, FetchParams, Fetched, IsolationLevel, partition_of};
-use super::setting::ClientContext;
 use super::watcher::{EARLIEST, offset_at};
 use crate::trace::Violation;
 
@@ -29,9 +29,9 @@ pub(super) struct Position {
 
 /// A consumer that reads one partition and reports its records to the checkers.
 pub(super) struct Consumer {
-    pub(super) setting: ClientContext,
+    pub(super) context: ClientContext,
     pub(super) partition: i32,
-    pub(super) view: IsolationLevel,
+    pub(super) isolation_level: IsolationLevel,
     pub(super) position: Rc<Cell<Position>>,
 }
 
@@ -40,12 +40,12 @@ impl Consumer {
     pub(super) async fn run(self) {
         let mut newest = 0;
         loop {
-            let ClientContext { client, topic, .. } = &self.setting;
+            let ClientContext { client, topic, .. } = &self.context;
             match client.leader(topic, self.partition).await {
                 Some((_, epoch)) if epoch < newest => pause().await,
                 Some((link, epoch)) => {
                     newest = epoch;
-                    self.setting
+                    self.context
                         .ledger
                         .record_leader_epoch(self.partition, epoch);
                     self.consume(link, epoch).await;
@@ -59,10 +59,10 @@ impl Consumer {
         let mut before = 0;
         loop {
             let query = FetchParams {
-                topic: self.setting.topic,
+                topic: self.context.topic,
                 partition: self.partition,
                 from: self.position.get().next,
-                view: self.view,
+                isolation_level: self.isolation_level,
                 leader_epoch,
                 max_bytes: MAX_BYTES,
                 wait: WAIT,
@@ -82,7 +82,7 @@ impl Consumer {
                 }
                 if !code.is_retriable() {
                     let next = self.position.get().next;
-                    self.setting.ledger.note(Err(Violation(format!(
+                    self.context.ledger.note(Err(Violation(format!(
                         "a consumer of partition {} at {next} got {code:?}",
                         self.partition
                     ))));
@@ -92,55 +92,57 @@ impl Consumer {
             // A new leader reports -1 instead of an end that may be too low.
             let reported = u64::try_from(data.high_watermark).unwrap_or(before);
             if reported < before {
-                self.setting.ledger.note(Err(Violation(format!(
+                self.context.ledger.note(Err(Violation(format!(
                     "partition {}: the high watermark falls from {before} to {reported} in epoch {leader_epoch}",
                     self.partition
                 ))));
             }
             before = reported;
-            self.take(data);
+            self.process_response(data);
         }
     }
 
     /// Continues at the current log start offset, and checks that only deleted records are skipped.
     async fn skip_deleted(&self, mut link: Link, leader_epoch: i32) {
-        let (setting, partition) = (&self.setting, self.partition);
-        let pending = offset_at(&mut link, setting.topic, partition, leader_epoch, EARLIEST);
+        let (context, partition) = (&self.context, self.partition);
+        let pending = offset_at(&mut link, context.topic, partition, leader_epoch, EARLIEST);
         let Some(start) = pending.await else { return };
         let mut position = self.position.get();
         if start <= position.next {
             let next = position.next;
-            return setting.ledger.note(Err(Violation(format!(
+            return context.ledger.note(Err(Violation(format!(
                 "a consumer of partition {partition} cannot continue at {next}, although the log \
                  starts at {start}"
             ))));
         }
-        setting.ledger.starts(partition, start);
+        context.ledger.check_log_start(partition, start);
         position.next = start;
         self.position.set(position);
     }
 
-    fn take(&self, data: PartitionData) {
+    fn process_response(&self, data: PartitionData) {
         let Self {
-            setting, partition, ..
+            context, partition, ..
         } = self;
         let mut position = self.position.get();
         position.high_watermark = u64::try_from(data.high_watermark).unwrap_or(0);
-        let fetched = match Fetched::take(data, position.next, self.view) {
+        let fetched = match Fetched::parse(data, position.next, self.isolation_level) {
             Ok(fetched) => fetched,
             Err(Violation(reason)) => {
                 let reason = format!("partition {partition}: {reason}");
-                return setting.ledger.note(Err(Violation(reason)));
+                return context.ledger.note(Err(Violation(reason)));
             }
         };
         // A restarted replica can report a lower high watermark than the partition has reached.
-        let committed_end = setting.ledger.committed_end(*partition);
+        let committed_end = context.ledger.committed_end(*partition);
         for record in &fetched.records {
-            setting.ledger.read(*partition, record.offset, record.sent);
+            context
+                .ledger
+                .record_read(*partition, record.offset, record.id);
         }
-        setting.note(setting.transactions.take(
+        context.note(context.transactions.check_fetch(
             *partition,
-            self.view,
+            self.isolation_level,
             position.high_watermark.max(committed_end),
             &fetched,
         ));

@@ -49,7 +49,7 @@ impl Coordinator {
             match (response, code) {
                 (Some(response), Some(code)) if !code.is_retriable() => return (response, code),
                 (_, Some(code)) if can_retry_same_coordinator(code) => {}
-                _ => self.forget(),
+                _ => self.disconnect(),
             }
             pause().await;
         }
@@ -61,16 +61,16 @@ impl Coordinator {
             // The result is deliberately ignored.
             let _ = link.send(version, &request.into()).await;
         }
-        self.forget();
+        self.disconnect();
     }
 
     /// Returns the coordinator's address, if connected.
     pub(super) fn broker(&self) -> Option<SocketAddr> {
-        self.link.as_ref().map(Link::to)
+        self.link.as_ref().map(Link::address)
     }
 
     /// Closes the connection.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn disconnect(&mut self) {
         self.link = None;
     }
 

@@ -7,7 +7,7 @@ use millrace_runtime::simulated::World;
 use millrace_runtime::simulated::counts::{self, Counts};
 use millrace_runtime::sleep;
 
-use super::client::{Client, Link, PRODUCE, UNANSWERED};
+use super::client::{Client, Link, MAX_RESPONSE_TIME, PRODUCE};
 use super::requests;
 use super::scripted::{CLIENT, LITTLE_MEMORY, ScriptedCluster, machines};
 use super::topics::{create, ready_leader};
@@ -85,7 +85,7 @@ impl Scenario {
         create(&client, TOPIC, self.partitions, self.brokers.into(), &[]).await;
         let mut producer = ready_leader(&client, TOPIC, 0).await;
         let mut consumer = Consumer {
-            link: Link::connect(producer.to(), "consumer")
+            link: Link::connect(producer.address(), "consumer")
                 .await
                 .expect("the broker runs"),
             session: (0, 0),
@@ -120,7 +120,9 @@ async fn produce(link: &mut Link, partitions: i32, count: u32) {
             .expect("the broker reads");
     }
     for _ in 0..count {
-        let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
+        let response = link
+            .receive::<ProduceRequest>(PRODUCE, MAX_RESPONSE_TIME)
+            .await;
         let response = response.expect("the broker responds");
         let mut results = response.responses[0].partition_responses.iter();
         assert!(results.all(|it| it.error_code == 0), "{response:?}");
@@ -157,7 +159,10 @@ impl Consumer {
     }
 
     async fn receive(&mut self) {
-        let response = self.link.receive::<FetchRequest>(FETCH, UNANSWERED).await;
+        let response = self
+            .link
+            .receive::<FetchRequest>(FETCH, MAX_RESPONSE_TIME)
+            .await;
         let response = response.expect("the broker responds");
         let first = &response.responses[0].partitions[0];
         assert!(first.records.len() > RECORD_LEN, "{first:?}");

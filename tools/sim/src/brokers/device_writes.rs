@@ -62,7 +62,7 @@ pub struct DeviceUse {
 #[derive(Default)]
 struct Responses {
     count: Cell<u32>,
-    waited: Cell<Duration>,
+    total_latency: Cell<Duration>,
 }
 
 impl KeyedLoad {
@@ -91,7 +91,7 @@ impl KeyedLoad {
             &settings,
         )
         .await;
-        let leader = ready_leader(&client, TOPIC, 0).await.to();
+        let leader = ready_leader(&client, TOPIC, 0).await.address();
         let responses = Rc::<Responses>::default();
         for _ in 0..self.producers {
             spawn(
@@ -103,7 +103,7 @@ impl KeyedLoad {
         sleep(WARM_UP).await;
         machine.pace.take_totals();
         responses.count.take();
-        responses.waited.take();
+        responses.total_latency.take();
         sleep(MEASUREMENT_TIME).await;
         let totals = machine.pace.take_totals();
         let records = u64::from(responses.count.get() * self.batches);
@@ -112,7 +112,7 @@ impl KeyedLoad {
             writes: totals.writes / MEASUREMENT_TIME.as_secs(),
             journal_writes: totals.journal_writes / MEASUREMENT_TIME.as_secs(),
             amplification: totals.bytes as f64 / (records * RECORD_LEN as u64) as f64,
-            latency: responses.waited.get() / responses.count.get(),
+            latency: responses.total_latency.get() / responses.count.get(),
         }
     }
 
@@ -122,10 +122,12 @@ impl KeyedLoad {
         loop {
             period += PERIOD;
             sleep((period + PERIOD.mul_f64(rng.f64())).saturating_duration_since(now())).await;
-            let sent = now();
+            let sent_at = now();
             send(&mut link, self.request(&mut rng)).await;
             responses.count.set(responses.count.get() + 1);
-            responses.waited.set(responses.waited.get() + elapsed(sent));
+            responses
+                .total_latency
+                .set(responses.total_latency.get() + elapsed(sent_at));
         }
     }
 
@@ -151,7 +153,7 @@ pub fn journal_bandwidth(device_rate: u32) -> f64 {
     let (client, machine) = (cluster.client.clone(), Rc::clone(&cluster.machines[0]));
     cluster.complete(async move {
         create(&client, TOPIC, PRODUCERS * BATCHES, 1, &[]).await;
-        let leader = ready_leader(&client, TOPIC, 0).await.to();
+        let leader = ready_leader(&client, TOPIC, 0).await.address();
         let start = now() + WARM_UP;
         for producer in 0..PRODUCERS {
             let request = move |len| {

@@ -16,7 +16,7 @@ use millrace_model::ErrorCode;
 use millrace_runtime::simulated::World;
 use millrace_runtime::{Class, elapsed, now, sleep, spawn};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
-use millrace_storage::disk::{Disk as _, Pace, ShardDisk};
+use millrace_storage::disk::{Disk as _, DiskLatency, ShardDisk};
 
 use super::client::{Client, PRODUCE};
 use super::fetched::FETCH;
@@ -88,7 +88,7 @@ struct Progress {
 struct Cluster {
     client: Client,
     /// The disks of the first broker.
-    disks: Vec<(MemoryDisk, Pace)>,
+    disks: Vec<(MemoryDisk, DiskLatency)>,
 }
 
 impl Trial {
@@ -183,7 +183,9 @@ fn simulate<T: 'static>(
     );
     let machines = machines(seed, brokers.into(), 2, &settings);
     let mut disks = vec![(machines[0].disk(), machines[0].pace.clone())];
-    disks.resize_with(directories, || (MemoryDisk::new(seed), Pace::default()));
+    disks.resize_with(directories, || {
+        (MemoryDisk::new(seed), DiskLatency::default())
+    });
     for (index, (disk, _)) in disks.iter().enumerate().skip(1) {
         let created = block_on(disk.create_dir_all(format!("/disk{index}").as_ref()));
         created.expect("the disk has no fault yet");

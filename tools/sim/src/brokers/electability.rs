@@ -11,8 +11,8 @@ use std::rc::Rc;
 use millrace_model::PartitionId;
 use millrace_replication::cluster::Partition;
 
+use super::context::ClientContext;
 use super::machine::Machine;
-use super::setting::ClientContext;
 use crate::trace::{Violation, ensure};
 
 #[derive(Default)]
@@ -28,13 +28,13 @@ impl ElectabilityChecker {
     pub(super) fn check(
         &self,
         machines: &[Rc<Machine>],
-        setting: &ClientContext,
+        context: &ClientContext,
     ) -> Result<(), Violation> {
         let mut newest = self.newest.borrow_mut();
         let mut high_watermarks = self.high_watermarks.borrow_mut();
         let mut ends = Vec::new();
         for machine in machines {
-            let replicas = machine.replicas(setting.topic);
+            let replicas = machine.replicas(context.topic);
             let has_companions = replicas.iter().any(|it| it.log.companion_kind().is_some());
             for replica in replicas {
                 let (partition, state) = (replica.log.partition, replica.state);
@@ -57,7 +57,7 @@ impl ElectabilityChecker {
         }
         for (broker, partition, end) in ends {
             let state = &newest[&partition];
-            let observed = || setting.ledger.committed_end(partition.0.cast_signed());
+            let observed = || context.ledger.committed_end(partition.0.cast_signed());
             let committed = high_watermarks
                 .get(&partition)
                 .copied()

@@ -24,7 +24,7 @@ const ABORT: &[u8] = &[0, 0];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IsolationLevel {
     /// `read_uncommitted`: all records, whatever the outcome of their transactions.
-    All,
+    Uncommitted,
     /// `read_committed`: committed and non-transactional records.
     Committed,
 }
@@ -35,7 +35,7 @@ pub(super) struct FetchParams {
     pub(super) topic: &'static str,
     pub(super) partition: i32,
     pub(super) from: u64,
-    pub(super) view: IsolationLevel,
+    pub(super) isolation_level: IsolationLevel,
     /// The expected leader epoch, so that a stale leader rejects the fetch. If negative, any
     /// replica responds.
     pub(super) leader_epoch: i32,
@@ -50,7 +50,7 @@ impl FetchParams {
         let mut request = FetchRequest {
             max_wait_ms: i32::try_from(self.wait.as_millis()).unwrap_or(0),
             max_bytes: self.max_bytes,
-            isolation_level: i8::from(self.view == IsolationLevel::Committed),
+            isolation_level: i8::from(self.isolation_level == IsolationLevel::Committed),
             ..requests::fetch(self.topic, [(self.partition, from)], self.max_bytes)
         };
         request.topics[0].partitions[0].current_leader_epoch = self.leader_epoch;
@@ -68,7 +68,7 @@ pub(super) fn partition_of(response: FetchResponse) -> Option<PartitionData> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ConsumedRecord {
     pub(super) offset: u64,
-    pub(super) sent: RecordId,
+    pub(super) id: RecordId,
     /// The id of its producer.
     pub(super) producer_id: i64,
 }
@@ -88,12 +88,12 @@ impl Fetched {
     ///
     /// # Errors
     /// A violation if the response is invalid.
-    pub(super) fn take(
+    pub(super) fn parse(
         data: PartitionData,
         from: u64,
-        view: IsolationLevel,
+        isolation_level: IsolationLevel,
     ) -> Result<Self, Violation> {
-        let mut aborted_producers = AbortedProducers::new(&data, view)?;
+        let mut aborted_producers = AbortedProducers::new(&data, isolation_level)?;
         let mut rest: Bytes = data.records.into_bytes();
         let mut scratch = Decompressor::new();
         let mut fetched = Self {
@@ -112,7 +112,7 @@ impl Fetched {
                 fetched.next
             );
             fetched.next = end;
-            aborted_producers.reach(end);
+            aborted_producers.advance_to(end);
             let records = batch
                 .records(&mut scratch, MAX_DECOMPRESSED_LEN)
                 .expect("the batch can be decompressed");
@@ -120,18 +120,18 @@ impl Fetched {
                 let record = record.expect("the broker returns valid records");
                 if header.attributes.is_control() {
                     fetched.markers.push((base, producer_id));
-                    aborted_producers.end(producer_id, record.key);
+                    aborted_producers.handle_marker(producer_id, record.key);
                     continue;
                 }
                 let is_dropped =
-                    header.attributes.is_transactional() && aborted_producers.has(producer_id);
+                    header.attributes.is_transactional() && aborted_producers.contains(producer_id);
                 if record.offset.0 < from || is_dropped {
                     continue;
                 }
-                let sent = record.value.and_then(RecordId::parse);
+                let id = record.value.and_then(RecordId::parse);
                 fetched.records.push(ConsumedRecord {
                     offset: record.offset.0,
-                    sent: sent.expect("the record was sent by a simulated producer"),
+                    id: id.expect("the record was sent by a simulated producer"),
                     producer_id,
                 });
             }
@@ -148,11 +148,11 @@ struct AbortedProducers {
 }
 
 impl AbortedProducers {
-    fn new(data: &PartitionData, view: IsolationLevel) -> Result<Self, Violation> {
+    fn new(data: &PartitionData, isolation_level: IsolationLevel) -> Result<Self, Violation> {
         let listed = data.aborted_transactions.as_ref();
         ensure!(
-            listed.is_some() == (view == IsolationLevel::Committed),
-            "a consumer at {view:?} received a list of aborted transactions: {listed:?}"
+            listed.is_some() == (isolation_level == IsolationLevel::Committed),
+            "a consumer at {isolation_level:?} received a list of aborted transactions: {listed:?}"
         );
         let listed = listed.into_iter().flatten();
         let pending: VecDeque<(u64, i64)> = listed
@@ -172,20 +172,20 @@ impl AbortedProducers {
     }
 
     /// Advances to a batch that ends at `end`.
-    fn reach(&mut self, end: u64) {
+    fn advance_to(&mut self, end: u64) {
         while let Some((_, producer)) = self.pending.pop_front_if(|(first, _)| *first < end) {
             self.producers.insert(producer);
         }
     }
 
     /// Handles a producer's marker, given its record's key.
-    fn end(&mut self, producer: i64, key: Option<&[u8]>) {
+    fn handle_marker(&mut self, producer: i64, key: Option<&[u8]>) {
         if key.and_then(|key| key.get(2..4)) == Some(ABORT) {
             self.producers.remove(&producer);
         }
     }
 
-    fn has(&self, producer: i64) -> bool {
+    fn contains(&self, producer: i64) -> bool {
         self.producers.contains(&producer)
     }
 }

@@ -13,6 +13,7 @@ use super::client::Client;
 use super::cluster;
 use super::committer::Committer;
 use super::consumer::{Consumer, Position};
+use super::context::{ClientContext, TOPIC};
 use super::damage;
 use super::electability::ElectabilityChecker;
 use super::fault_free;
@@ -26,7 +27,6 @@ use super::producer::Producer;
 use super::profile::{self, Profile};
 use super::queues;
 use super::replicas;
-use super::setting::{ClientContext, TOPIC};
 use super::tiering::{self, RemoteTier};
 use super::topics::create;
 use super::transactions::FIRST_PRODUCER;
@@ -50,7 +50,7 @@ pub(super) const FAULT_PHASE: Duration = Duration::from_secs(8);
 const MAX_FAULT_INTERVAL_MS: u64 = 900;
 
 /// The time after the last fault within which the cluster must be healthy.
-pub(super) const HEAL: Duration = Duration::from_secs(60);
+pub(super) const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The interval between checks.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -63,7 +63,7 @@ const SHORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const PARTITIONS: i32 = 3;
 
 /// The first process id for clients.
-pub(super) const CLIENTS: u32 = 1000;
+pub(super) const FIRST_CLIENT_ID: u32 = 1000;
 
 /// The number of transactional producers, which alternate between the two protocol versions.
 const TRANSACTORS: u32 = 4;
@@ -124,7 +124,7 @@ pub fn run_history(load: Load, seed: u64) -> Result<Summary, Box<Failure>> {
 /// A handle to a consumer of one partition.
 pub(super) struct Reader {
     pub(super) partition: i32,
-    pub(super) view: IsolationLevel,
+    pub(super) isolation_level: IsolationLevel,
     pub(super) position: Rc<Cell<Position>>,
     pub(super) ledger: Rc<Ledger>,
 }
@@ -132,9 +132,15 @@ pub(super) struct Reader {
 impl fmt::Debug for Reader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
-            partition, view, ..
+            partition,
+            isolation_level,
+            ..
         } = self;
-        write!(f, "{view:?} of {partition} at {:?}", self.position.get())
+        write!(
+            f,
+            "{isolation_level:?} of {partition} at {:?}",
+            self.position.get()
+        )
     }
 }
 
@@ -169,7 +175,7 @@ pub(super) struct History {
     damages_disk: bool,
     pub(super) world: World,
     pub(super) machines: Vec<Rc<Machine>>,
-    pub(super) setting: ClientContext,
+    pub(super) context: ClientContext,
     /// The profile of a history with an operator.
     profile: Option<Profile>,
     electability: ElectabilityChecker,
@@ -177,10 +183,10 @@ pub(super) struct History {
     remote: Option<RemoteTier>,
     /// The number of faults injected into replicas that were about to join the ISR.
     pub(super) isr_faults: Cell<usize>,
-    /// The setting for the clients of the unreplicated topic, if there is one.
+    /// The context for the clients of the unreplicated topic, if there is one.
     pub(super) unreplicated: ClientContext,
     /// The process id of the most recent client.
-    clients: Rc<Cell<u32>>,
+    last_client_id: Rc<Cell<u32>>,
 }
 
 impl History {
@@ -201,17 +207,17 @@ impl History {
             false => shards,
         };
         let profile = (load == Load::Cluster).then(|| Profile::random(&mut random));
-        let of_three = |memory| {
+        let base_settings = |memory| {
             format!("shard.memory.bytes = \"{memory}\"\noffsets.topic.num.partitions = 2\n")
         };
         let (mut settings, padding, long_records) = match profile {
             Some(profile) => (profile.settings(), profile::LONG_RECORD_PADDING, 0),
-            None if load == Load::Stalls => (of_three("8MiB") + FREQUENT_COMPACTION, 0, 0),
-            None if load == Load::Queues => (of_three("8MiB") + &queues::settings(seed), 0, 0),
-            None if damages_disk => (of_three("8MiB") + damage::SETTINGS, 0, 0),
+            None if load == Load::Stalls => (base_settings("8MiB") + FREQUENT_COMPACTION, 0, 0),
+            None if load == Load::Queues => (base_settings("8MiB") + &queues::settings(seed), 0, 0),
+            None if damages_disk => (base_settings("8MiB") + damage::SETTINGS, 0, 0),
             // Some histories combine little memory with large records.
-            None if random.u8(..4) == 0 => (of_three("2MiB"), 100_000, u64::MAX),
-            None => (of_three("8MiB"), 0, 0),
+            None if random.u8(..4) == 0 => (base_settings("2MiB"), 100_000, u64::MAX),
+            None => (base_settings("8MiB"), 0, 0),
         };
         if is_tiered {
             settings = tiering::broker_settings(&settings);
@@ -238,7 +244,7 @@ impl History {
         };
         let machines: Vec<_> = (1..=machines).map(machine).collect();
         let age = Rc::new(Cell::default());
-        let setting = ClientContext {
+        let context = ClientContext {
             client: Client {
                 brokers: machines.iter().map(|machine| machine.kafka()).collect(),
                 known_brokers: Rc::new(Cell::new(voters as usize)),
@@ -267,9 +273,11 @@ impl History {
                 Load::Transactions | Load::Tiering => 200,
             },
         };
-        setting.quorum_requests.begins(voters as usize);
-        let clients = Rc::new(Cell::new(CLIENTS));
-        let nemesis = Nemesis::new(&machines, random.u64(..), &setting.faults, &clients);
+        context
+            .quorum_requests
+            .record_initial_voters(voters as usize);
+        let clients = Rc::new(Cell::new(FIRST_CLIENT_ID));
+        let nemesis = Nemesis::new(&machines, random.u64(..), &context.faults, &clients);
         let history = Self {
             load,
             damages_disk,
@@ -279,9 +287,9 @@ impl History {
             profile,
             electability: ElectabilityChecker::default(),
             isr_faults: Cell::default(),
-            unreplicated: cluster::unreplicated(&setting, profile),
-            setting,
-            clients,
+            unreplicated: cluster::unreplicated(&context, profile),
+            context,
+            last_client_id: clients,
         };
         if load == Load::Queues {
             return history.run_queues(seed, nemesis, &mut random);
@@ -294,14 +302,14 @@ impl History {
             acknowledged: history.try_one_fault(seed, &mut random)?,
             hash: history.world.trace(),
             time: history.world.age(),
-            faults: history.setting.faults.borrow().clone(),
+            faults: history.context.faults.borrow().clone(),
             ..Summary::default()
         })
     }
 
     /// Returns the process id of the most recent client.
     pub(super) fn last_client(&self) -> u32 {
-        self.clients.get()
+        self.last_client_id.get()
     }
 
     pub(super) fn machine(&self, broker: BrokerId) -> Rc<Machine> {
@@ -319,8 +327,8 @@ impl History {
         &self,
         client: impl Future<Output = T> + 'static,
     ) -> Outcome<T> {
-        self.clients.set(self.clients.get() + 1);
-        let process = ProcessId(self.clients.get());
+        self.last_client_id.set(self.last_client_id.get() + 1);
+        let process = ProcessId(self.last_client_id.get());
         self.world.start(process, ShardId(0), client)
     }
 
@@ -332,42 +340,39 @@ impl History {
         if let Some(remote) = &self.remote {
             self.client(tiering::inject_faults(
                 remote.bucket.clone(),
-                self.setting.clone(),
+                self.context.clone(),
             ));
         }
-        let (working, readers) = match self.profile {
+        let (tasks, readers) = match self.profile {
             Some(profile) => self.inject_cluster_faults(profile, &mut nemesis, random)?,
             None => self.inject_three_broker_faults(&mut nemesis, random)?,
         };
-        nemesis.end(&self.world);
+        nemesis.heal_all(&self.world);
         if let Some(remote) = &self.remote {
             remote.bucket.set_faults(tiering::healthy());
         }
-        self.setting.is_quiet.set(true);
+        self.context.is_quiet.set(true);
         let heal = match self.load {
             Load::Records
             | Load::Transactions
             | Load::Stalls
             | Load::Queues
             | Load::Tiering
-            | Load::Damage => HEAL,
-            Load::Cluster => cluster::HEAL,
+            | Load::Damage => HEAL_TIMEOUT,
+            Load::Cluster => cluster::HEAL_TIMEOUT,
         };
         let end = self.world.age() + heal;
         loop {
             nemesis.heal_due(&self.world);
-            let at_work = working
-                .iter()
-                .filter(|outcome| !outcome.has_result())
-                .count();
+            let unfinished = tasks.iter().filter(|outcome| !outcome.has_result()).count();
             let lagging = readers.iter().filter(|reader| reader.is_lagging());
             let lagging: Vec<_> = lagging.collect();
-            if at_work == 0 && lagging.is_empty() {
+            if unfinished == 0 && lagging.is_empty() {
                 break;
             }
             ensure!(
                 self.world.age() < end,
-                "{heal:?} after the last fault, {at_work} clients have not finished, and these \
+                "{heal:?} after the last fault, {unfinished} clients have not finished, and these \
                  are lagging: {lagging:?}"
             );
             self.advance(CHECK_INTERVAL)?;
@@ -387,7 +392,7 @@ impl History {
         }
         for reader in readers
             .iter()
-            .filter(|reader| reader.view == IsolationLevel::All)
+            .filter(|reader| reader.isolation_level == IsolationLevel::Uncommitted)
         {
             let end = reader.position.get().next;
             reader.ledger.audit(reader.partition, end, is_idempotent);
@@ -399,11 +404,11 @@ impl History {
         match self.load {
             Load::Records | Load::Stalls | Load::Queues => {}
             Load::Damage => {
-                let read = self.client(replicas::read_retained(self.setting.clone()));
+                let read = self.client(replicas::read_retained(self.context.clone()));
                 self.wait_for(&read, end, "a replica does not serve all committed records")?;
             }
             Load::Transactions | Load::Tiering => {
-                self.setting.transactions.audit(&self.setting.ledger)?;
+                self.context.transactions.audit(&self.context.ledger)?;
                 self.compare_replicas(&mut nemesis, end)?;
             }
             Load::Cluster => {
@@ -415,15 +420,15 @@ impl History {
                 }
             }
         }
-        let (acknowledged, read, commits) = self.setting.ledger.totals();
+        let (acknowledged, read, commits) = self.context.ledger.totals();
         Ok(Summary {
             hash: self.world.trace(),
             time: self.world.age(),
             acknowledged,
             read,
-            commits: commits + self.setting.groups.commits(),
-            transactions: self.setting.transactions.committed(),
-            faults: self.setting.faults.borrow().clone(),
+            commits: commits + self.context.groups.commits(),
+            transactions: self.context.transactions.committed(),
+            faults: self.context.faults.borrow().clone(),
         })
     }
 
@@ -436,66 +441,66 @@ impl History {
     ) -> Result<Clients, Violation> {
         let has_transactions = !matches!(self.load, Load::Records | Load::Damage);
         if self.load == Load::Records {
-            self.client(fault_free::delete_cached_records(self.setting.clone()));
+            self.client(fault_free::delete_cached_records(self.context.clone()));
         }
         self.advance(FAULT_FREE_TIME)?;
-        let mut working = self.produce(random);
+        let mut tasks = self.produce(random);
         let readers = self.consume();
         let (extra_tasks, check) = match has_transactions {
             true => (self.transact(), SHORT_CHECK_INTERVAL),
             false => (self.commit(), CHECK_INTERVAL),
         };
-        working.extend(extra_tasks);
+        tasks.extend(extra_tasks);
         if self.damages_disk {
-            return self.damage_disk(random).map(|()| (working, readers));
+            return self.damage_disk(random).map(|()| (tasks, readers));
         }
-        let chaos_ends = self.world.age() + FAULT_PHASE;
-        while self.world.age() < chaos_ends {
+        let fault_phase_end = self.world.age() + FAULT_PHASE;
+        while self.world.age() < fault_phase_end {
             let next =
                 self.world.age() + Duration::from_millis(random.u64(..MAX_FAULT_INTERVAL_MS));
             while self.world.age() < next {
                 self.advance(check)?;
                 nemesis.heal_due(&self.world);
-                if let Some(broker) = self.setting.fault_target.take() {
+                if let Some(broker) = self.context.fault_target.take() {
                     nemesis.inject_at(&self.world, broker);
                 }
             }
             nemesis.inject_fault(&self.world);
         }
-        Ok((working, readers))
+        Ok((tasks, readers))
     }
 
     /// Starts one or two non-transactional producers for each partition.
     pub(super) fn produce(&self, random: &mut fastrand::Rng) -> Vec<Outcome<()>> {
-        let mut working = Vec::new();
+        let mut tasks = Vec::new();
         let mut number = 0;
         for partition in 0..PARTITIONS {
             for _ in 0..1 + random.u32(..2) {
                 number += 1;
                 let producer = Producer {
-                    setting: self.setting.clone(),
+                    context: self.context.clone(),
                     number,
                     partition,
                     is_idempotent: is_idempotent(number),
                 };
-                working.push(self.client(producer.run()));
+                tasks.push(self.client(producer.run()));
             }
         }
-        working
+        tasks
     }
 
     /// Starts the consumers, and the clients that query partition end offsets.
     pub(super) fn consume(&self) -> Vec<Reader> {
         let mut readers = Vec::new();
         for partition in 0..PARTITIONS {
-            readers.push(self.read(&self.setting, partition, IsolationLevel::All));
+            readers.push(self.read(&self.context, partition, IsolationLevel::Uncommitted));
             match self.load {
                 Load::Records | Load::Cluster | Load::Stalls | Load::Queues | Load::Damage => {
-                    let setting = self.setting.clone();
-                    self.client(Watcher { setting, partition }.run());
+                    let context = self.context.clone();
+                    self.client(Watcher { context, partition }.run());
                 }
                 Load::Transactions | Load::Tiering => {
-                    readers.push(self.read(&self.setting, partition, IsolationLevel::Committed));
+                    readers.push(self.read(&self.context, partition, IsolationLevel::Committed));
                 }
             }
         }
@@ -504,50 +509,50 @@ impl History {
 
     pub(super) fn read(
         &self,
-        setting: &ClientContext,
+        context: &ClientContext,
         partition: i32,
-        view: IsolationLevel,
+        isolation_level: IsolationLevel,
     ) -> Reader {
         let position = Rc::new(Cell::new(Position::default()));
         let consumer = Consumer {
-            setting: setting.clone(),
+            context: context.clone(),
             partition,
-            view,
+            isolation_level,
             position: Rc::clone(&position),
         };
         self.client(consumer.run());
         Reader {
             partition,
-            view,
+            isolation_level,
             position,
-            ledger: Rc::clone(&setting.ledger),
+            ledger: Rc::clone(&context.ledger),
         }
     }
 
     /// Starts groups that commit offsets, and a client that creates and deletes topics.
     fn commit(&self) -> Vec<Outcome<()>> {
-        let passing = self.client(transient_topics::create_and_delete(self.setting.clone()));
+        let topic_churn = self.client(transient_topics::create_and_delete(self.context.clone()));
         let groups = ["billing", "shipping"].into_iter();
         let committers = groups.map(|group| {
             let committer = Committer {
-                setting: self.setting.clone(),
+                context: self.context.clone(),
                 group: group.to_owned(),
             };
             self.client(committer.run())
         });
-        committers.chain([passing]).collect()
+        committers.chain([topic_churn]).collect()
     }
 
     /// Starts the transactional producers, and a client that samples all replicas.
     fn transact(&self) -> Vec<Outcome<()>> {
-        self.client(replicas::sample(self.setting.clone(), PARTITIONS));
+        self.client(replicas::sample(self.context.clone(), PARTITIONS));
         let transactors = (0..TRANSACTORS).map(|at| {
             let flow = match at.is_multiple_of(2) {
                 true => Flow::Tv1,
                 false => Flow::Tv2,
             };
             let number = FIRST_PRODUCER + at;
-            let transactor = Transactor::new(&self.setting, PARTITIONS, number, flow);
+            let transactor = Transactor::new(&self.context, PARTITIONS, number, flow);
             self.client(transactor.run())
         });
         transactors.collect()
@@ -557,9 +562,10 @@ impl History {
     fn compare_replicas(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
         if self.remote.is_some() {
             // Each random sample keeps a part of the small read cache for seconds.
-            (CLIENTS..=self.last_client()).for_each(|client| self.world.end(ProcessId(client)));
+            (FIRST_CLIENT_ID..=self.last_client())
+                .for_each(|client| self.world.kill(ProcessId(client)));
         }
-        let compared = self.client(replicas::compare(self.setting.clone(), PARTITIONS));
+        let compared = self.client(replicas::compare(self.context.clone(), PARTITIONS));
         while !compared.has_result() {
             // A broker may have been in sync just before it stopped.
             nemesis.heal_due(&self.world);
@@ -597,7 +603,7 @@ impl History {
     ) -> Result<(), Violation> {
         loop {
             nemesis.heal_due(&self.world);
-            let client = self.setting.client.clone();
+            let client = self.context.client.clone();
             let pending = self.client(async move { client.metadata(TOPIC).await });
             // The last read may predate the last acknowledgement.
             self.advance(Duration::from_secs(1))?;
@@ -624,8 +630,8 @@ impl History {
     }
 
     fn check(&self) -> Result<(), Violation> {
-        let metadata_violation = self.setting.client.metadata_checker.violation();
-        let ledgers = [&self.setting.ledger, &self.unreplicated.ledger];
+        let metadata_violation = self.context.client.metadata_checker.violation();
+        let ledgers = [&self.context.ledger, &self.unreplicated.ledger];
         let violation = ledgers.into_iter().find_map(|ledger| ledger.violation());
         metadata_violation.or(violation).map_or(Ok(()), Err)
     }
@@ -648,9 +654,9 @@ impl History {
         condition: impl FnMut() -> bool,
     ) -> Result<(), Violation> {
         self.world.run_until(time, condition);
-        self.setting.age.set(self.world.age());
+        self.context.age.set(self.world.age());
         let members = self.machines.iter().filter(|machine| machine.should_run());
-        self.setting.client.known_brokers.set(members.count());
+        self.context.client.known_brokers.set(members.count());
         for machine in &self.machines {
             if let Err(error) = machine.is_serving()
                 && !self.move_files_away(machine, &error)
@@ -662,7 +668,7 @@ impl History {
             }
         }
         if matches!(self.load, Load::Cluster | Load::Queues) {
-            self.electability.check(&self.machines, &self.setting)?;
+            self.electability.check(&self.machines, &self.context)?;
         }
         if let Some(remote) = &self.remote {
             remote.check(&self.machines)?;
@@ -674,7 +680,7 @@ impl History {
         for machine in self.machines.iter().filter(|machine| machine.should_run()) {
             machine.start(&self.world);
         }
-        let client = self.setting.client.clone();
+        let client = self.context.client.clone();
         // Use short segments, so that transactions span segments and reads use the segments'
         // transaction indexes.
         let segment_ms = match self.load {

@@ -35,19 +35,19 @@ pub(super) fn for_broker(cluster: ClusterId, broker: BrokerId) -> PeerIdentity {
 fn create(dir: &Path, cluster: ClusterId) -> Vec<PeerIdentity> {
     let ca = CertificateAuthority::open(dir, Some(cluster))
         .expect("the CA can be created in the temporary directory");
-    let terms = CertificateSpec {
+    let spec = CertificateSpec {
         hosts: Vec::new(),
         days: 30,
     };
     let identity = |id| {
         let broker = ca
-            .issue(BrokerId(id), &terms)
+            .issue(BrokerId(id), &spec)
             .expect("a certificate can be created next to the CA");
         let ca = ca.file();
         let files = PeerFiles {
             certificate: &broker.certificate,
             key: &broker.key,
-            authority: &ca,
+            ca: &ca,
         };
         PeerIdentity::from_files(files, broker.name).expect("the new certificates are valid")
     };

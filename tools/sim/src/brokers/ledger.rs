@@ -33,11 +33,11 @@ impl RecordId {
 #[derive(Default)]
 struct Partition {
     /// The record at each offset, as read or acknowledged.
-    at: BTreeMap<u64, RecordId>,
+    records: BTreeMap<u64, RecordId>,
     /// The acknowledged records, with their offsets if reported.
     acknowledged: BTreeMap<RecordId, Option<u64>>,
     /// The log start offset when each record was acknowledged, if the topic has retention.
-    started: BTreeMap<RecordId, u64>,
+    start_at_ack: BTreeMap<RecordId, u64>,
     /// The end of the acknowledged records.
     end: u64,
     /// For each leader epoch that was observed before all later ones, the acknowledged end at that
@@ -74,18 +74,18 @@ impl Ledger {
     }
 
     /// Records an acknowledgement, with the offset if it was reported.
-    pub(super) fn acknowledged(&self, partition: i32, sent: RecordId, offset: Option<u64>) {
+    pub(super) fn record_ack(&self, partition: i32, id: RecordId, offset: Option<u64>) {
         self.note(self.with_partition(partition, |state| {
-            state.acknowledged.insert(sent, offset);
+            state.acknowledged.insert(id, offset);
             state.end = state.end.max(offset.map_or(0, |offset| offset + 1));
-            offset.map_or(Ok(()), |offset| state.record_at(partition, offset, sent))
+            offset.map_or(Ok(()), |offset| state.record_at(partition, offset, id))
         }));
     }
 
     /// Records the log start offset at the time of an acknowledgement.
-    pub(super) fn record_start_at_ack(&self, partition: i32, sent: RecordId, start: u64) {
+    pub(super) fn record_start_at_ack(&self, partition: i32, id: RecordId, start: u64) {
         if self.has_retention(partition) {
-            self.with_partition(partition, |state| state.started.insert(sent, start));
+            self.with_partition(partition, |state| state.start_at_ack.insert(id, start));
         }
     }
 
@@ -97,8 +97,8 @@ impl Ledger {
     }
 
     /// Records that a record was read at this offset.
-    pub(super) fn read(&self, partition: i32, offset: u64, sent: RecordId) {
-        self.note(self.with_partition(partition, |state| state.record_at(partition, offset, sent)));
+    pub(super) fn record_read(&self, partition: i32, offset: u64, id: RecordId) {
+        self.note(self.with_partition(partition, |state| state.record_at(partition, offset, id)));
     }
 
     /// Records that a client learned of this leader epoch.
@@ -115,7 +115,7 @@ impl Ledger {
     }
 
     /// Checks the end offset reported by the leader of this epoch.
-    pub(super) fn ends(&self, partition: i32, epoch: i32, end: u64) {
+    pub(super) fn check_end_offset(&self, partition: i32, epoch: i32, end: u64) {
         let min = self.with_partition(partition, |state| state.epoch_starts.get(&epoch).copied());
         self.note(match min {
             Some(min) if end < min => Err(Violation(format!(
@@ -128,7 +128,7 @@ impl Ledger {
 
     /// Checks that a leader reports no end offset below `start`, the start of its epoch. An earlier
     /// leader may have reported any end up to that offset (KIP-207).
-    pub(super) fn begins(&self, partition: i32, epoch: i32, start: u64, end: u64) {
+    pub(super) fn check_epoch_start(&self, partition: i32, epoch: i32, start: u64, end: u64) {
         // If an epoch's first records are deleted, it starts at the log start offset.
         if end < start && self.retained_from(partition) < start {
             self.note(Err(Violation(format!(
@@ -161,7 +161,7 @@ impl Ledger {
     }
 
     /// Records that a client is about to delete the records below `before`.
-    pub(super) fn deletes(&self, partition: i32, before: u64) {
+    pub(super) fn record_deletion(&self, partition: i32, before: u64) {
         self.with_partition(partition, |state| {
             state.deleted_to = state.deleted_to.max(before);
         });
@@ -179,12 +179,13 @@ impl Ledger {
 
     /// Returns the end of the records that were acknowledged or read.
     pub(super) fn committed_end(&self, partition: i32) -> u64 {
-        let last = self.with_partition(partition, |state| state.at.keys().next_back().copied());
+        let last =
+            self.with_partition(partition, |state| state.records.keys().next_back().copied());
         last.map_or(0, |last| last + 1)
     }
 
     /// Checks a log start offset that was reported to a client.
-    pub(super) fn starts(&self, partition: i32, start: u64) {
+    pub(super) fn check_log_start(&self, partition: i32, start: u64) {
         let deleted_to = self.retained_from(partition);
         self.note(match start <= deleted_to {
             true => Ok(()),
@@ -196,24 +197,24 @@ impl Ledger {
     }
 
     /// Records a group's commit request and whether it was acknowledged.
-    pub(super) fn committed(&self, group: &str, requested: i64, is_done: bool) {
+    pub(super) fn record_commit(&self, group: &str, requested: i64, is_acknowledged: bool) {
         let mut commits = self.commits.borrow_mut();
-        let (done, highest) = commits.entry(group.to_owned()).or_insert((-1, -1));
+        let (acknowledged, highest) = commits.entry(group.to_owned()).or_insert((-1, -1));
         *highest = requested.max(*highest);
-        if is_done {
-            *done = requested.max(*done);
+        if is_acknowledged {
+            *acknowledged = requested.max(*acknowledged);
         }
     }
 
     /// Checks the committed offset that was returned to a group.
-    pub(super) fn found(&self, group: &str, offset: i64) {
+    pub(super) fn check_fetched_offset(&self, group: &str, offset: i64) {
         let recorded = self.commits.borrow().get(group).copied();
-        let (done, highest) = recorded.unwrap_or((-1, -1));
-        let fits = (done..=highest).contains(&offset);
+        let (acknowledged, highest) = recorded.unwrap_or((-1, -1));
+        let fits = (acknowledged..=highest).contains(&offset);
         self.note(match fits {
             true => Ok(()),
             false => Err(Violation(format!(
-                "{group} committed {done} and requested at most {highest}, but fetched {offset}"
+                "{group} committed {acknowledged} and requested at most {highest}, but fetched {offset}"
             ))),
         });
     }
@@ -222,9 +223,9 @@ impl Ledger {
     pub(super) fn for_each_record(&self, mut inspect: impl FnMut(i32, u64, RecordId)) {
         for (partition, state) in &*self.partitions.borrow() {
             state
-                .at
+                .records
                 .iter()
-                .for_each(|(offset, sent)| inspect(*partition, *offset, *sent));
+                .for_each(|(offset, id)| inspect(*partition, *offset, *id));
         }
     }
 
@@ -234,7 +235,7 @@ impl Ledger {
         let acknowledged = partitions
             .values()
             .map(|state| state.acknowledged.len() as u64);
-        let read = partitions.values().map(|state| state.at.len() as u64);
+        let read = partitions.values().map(|state| state.records.len() as u64);
         let commits = self
             .commits
             .borrow()
@@ -256,11 +257,11 @@ impl Ledger {
 }
 
 impl Partition {
-    fn record_at(&mut self, partition: i32, offset: u64, sent: RecordId) -> Result<(), Violation> {
-        let before = *self.at.entry(offset).or_insert(sent);
+    fn record_at(&mut self, partition: i32, offset: u64, id: RecordId) -> Result<(), Violation> {
+        let before = *self.records.entry(offset).or_insert(id);
         ensure!(
-            before == sent,
-            "partition {partition}: offset {offset} held {before:?} and now holds {sent:?}"
+            before == id,
+            "partition {partition}: offset {offset} held {before:?} and now holds {id:?}"
         );
         Ok(())
     }
@@ -274,15 +275,15 @@ impl Partition {
     ) -> Result<(), Violation> {
         let mut counts: BTreeMap<u32, u64> = BTreeMap::new();
         let mut required = 0;
-        for (offset, sent) in &self.at {
-            if idempotent(sent.producer) {
-                let count = counts.entry(sent.producer).or_default();
-                required += sent.number.saturating_sub(*count);
-                *count = (*count).max(sent.number + 1);
+        for (offset, id) in &self.records {
+            if idempotent(id.producer) {
+                let count = counts.entry(id.producer).or_default();
+                required += id.number.saturating_sub(*count);
+                *count = (*count).max(id.number + 1);
             }
             ensure!(
                 required <= *offset,
-                "partition {partition}: {sent:?} is at {offset}, but {required} records precede it"
+                "partition {partition}: {id:?} is at {offset}, but {required} records precede it"
             );
             required += 1;
         }
@@ -298,39 +299,40 @@ impl Partition {
         let mut offsets: BTreeMap<RecordId, u64> = BTreeMap::new();
         // The number and offset of each producer's last record.
         let mut last: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
-        for (offset, sent) in self.at.range(..end) {
-            let previous_offset = offsets.insert(*sent, *offset);
-            if !idempotent(sent.producer) {
+        for (offset, id) in self.records.range(..end) {
+            let previous_offset = offsets.insert(*id, *offset);
+            if !idempotent(id.producer) {
                 continue;
             }
-            let started = self.started.get(sent);
-            if previous_offset.is_some_and(|first| started.is_some_and(|start| first < *start)) {
+            let start_at_ack = self.start_at_ack.get(id);
+            if previous_offset.is_some_and(|first| start_at_ack.is_some_and(|start| first < *start))
+            {
                 // Retention had deleted the first copy when the record was resent. All rules still
                 // apply to later records.
-                last.insert(sent.producer, (sent.number, *offset));
+                last.insert(id.producer, (id.number, *offset));
                 continue;
             }
             ensure!(
                 previous_offset.is_none(),
-                "partition {partition}: {sent:?} is at both {previous_offset:?} and {offset}"
+                "partition {partition}: {id:?} is at both {previous_offset:?} and {offset}"
             );
-            let before = last.insert(sent.producer, (sent.number, *offset));
+            let before = last.insert(id.producer, (id.number, *offset));
             let expected = before.map_or(0, |(number, _)| number + 1);
             // Deleted records may never have been read.
             let may_miss = before.map_or(0, |(_, at)| at + 1) < self.deleted_to;
             ensure!(
-                sent.number == expected || may_miss && sent.number > expected,
-                "partition {partition}: {sent:?} is at {offset}, where number {expected} was expected"
+                id.number == expected || may_miss && id.number > expected,
+                "partition {partition}: {id:?} is at {offset}, where number {expected} was expected"
             );
         }
-        for (sent, offset) in &self.acknowledged {
+        for (id, offset) in &self.acknowledged {
             let is_deleted = match offset {
                 Some(offset) => *offset < self.deleted_to,
                 None => self.deleted_to > 0,
             };
             ensure!(
-                offsets.contains_key(sent) || is_deleted,
-                "partition {partition}: {sent:?} was acknowledged at {offset:?} and is lost; the \
+                offsets.contains_key(id) || is_deleted,
+                "partition {partition}: {id:?} was acknowledged at {offset:?} and is lost; the \
                  end offset is {end}"
             );
         }
@@ -346,10 +348,10 @@ mod tests {
     fn retention_does_not_hide_skipped_records() {
         for (offset, is_valid) in [(6, true), (5, false)] {
             let ledger = Ledger::default();
-            ledger.deletes(0, u64::MAX);
+            ledger.record_deletion(0, u64::MAX);
             let record = |producer, number| RecordId { producer, number };
-            ledger.read(0, 0, record(1, 0));
-            ledger.read(0, offset, record(2, 5));
+            ledger.record_read(0, 0, record(1, 0));
+            ledger.record_read(0, offset, record(2, 5));
             ledger.audit(0, offset + 1, |_| true);
             assert_eq!(ledger.violation().is_none(), is_valid);
         }

@@ -13,7 +13,7 @@ use millrace_replication::quorum::QuorumSettings;
 use millrace_runtime::simulated::network::address;
 use millrace_runtime::simulated::{Outcome, ProcessId, World};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
-use millrace_storage::disk::{Pace, ShardDisk};
+use millrace_storage::disk::{DiskLatency, ShardDisk};
 use millrace_tier::Bucket;
 
 use super::identities;
@@ -27,7 +27,7 @@ const SOURCE_PROCESSES: u32 = 10;
 
 /// How a broker is terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum Termination {
     /// The machine loses power.
     PowerLoss,
     /// The process is killed, and the machine keeps running.
@@ -48,7 +48,7 @@ pub(super) struct Machine {
     settings: String,
     seed: u64,
     disk: RefCell<MemoryDisk>,
-    pub(super) pace: Pace,
+    pub(super) pace: DiskLatency,
     /// The disks of the further entries of `data.dirs`.
     pub(super) further_disks: RefCell<Vec<ShardDisk>>,
     /// The remote store, if the broker has one.
@@ -57,7 +57,7 @@ pub(super) struct Machine {
     pub(super) response_memory: Cell<Option<ByteSize>>,
     incarnations: Cell<u32>,
     /// The most recent run that was asked to stop.
-    stops_in: Cell<Option<u32>>,
+    stopping_incarnation: Cell<Option<u32>>,
     broker: RefCell<Option<SimulatedBroker>>,
     stopped: Rc<Cell<Option<Option<BrokerEpoch>>>>,
     clean_from: Cell<Option<BrokerEpoch>>,
@@ -83,12 +83,12 @@ impl Machine {
             settings,
             seed,
             disk: RefCell::new(MemoryDisk::new(seed)),
-            pace: Pace::default(),
+            pace: DiskLatency::default(),
             further_disks: RefCell::default(),
             bucket: OnceCell::new(),
             response_memory: Cell::default(),
             incarnations: Cell::new(0),
-            stops_in: Cell::new(None),
+            stopping_incarnation: Cell::new(None),
             broker: RefCell::default(),
             stopped: Rc::default(),
             clean_from: Cell::default(),
@@ -145,7 +145,7 @@ impl Machine {
 
     /// Whether the running broker was asked to stop.
     pub(super) fn is_stopping(&self) -> bool {
-        self.is_up() && self.stops_in.get() == Some(self.incarnations.get())
+        self.is_up() && self.stopping_incarnation.get() == Some(self.incarnations.get())
     }
 
     /// Whether a broker ever ran here.
@@ -215,7 +215,7 @@ impl Machine {
             quorum: self.quorum.get(),
             shards: ShardCount::new(self.shards.get()).expect("a broker has shards"),
             epoch: LeaderEpoch(self.incarnations.get()),
-            clean_from: self.clean_from.take(),
+            clean_shutdown_epoch: self.clean_from.take(),
             incarnation: self.incarnation(),
             disk: ShardDisk::Memory(self.disk(), self.pace.clone()),
             further_disks: self.further_disks.borrow().clone(),
@@ -225,17 +225,17 @@ impl Machine {
     }
 
     /// Terminates the broker immediately.
-    pub(super) fn end(&self, world: &World, end: End, random: &mut fastrand::Rng) {
+    pub(super) fn terminate(&self, world: &World, end: Termination, random: &mut fastrand::Rng) {
         if self.broker.take().is_none() {
             return;
         }
         let surviving_disk = match end {
-            End::PowerLoss => {
+            Termination::PowerLoss => {
                 world.cut_power(self.process);
                 self.disk().crash(random)
             }
-            End::Kill => {
-                world.end(self.process);
+            Termination::Kill => {
+                world.kill(self.process);
                 self.disk().kill(random)
             }
         };
@@ -274,7 +274,7 @@ impl Machine {
     pub(super) fn begin_shutdown(&self, world: &World) {
         if let Some(broker) = &*self.broker.borrow() {
             self.stopped.set(None);
-            self.stops_in.set(Some(self.incarnations.get()));
+            self.stopping_incarnation.set(Some(self.incarnations.get()));
             broker.stop(world, self.process, Rc::clone(&self.stopped));
         }
     }
@@ -286,14 +286,14 @@ impl Machine {
             .broker
             .borrow()
             .as_ref()
-            .is_none_or(SimulatedBroker::has_ended);
+            .is_none_or(SimulatedBroker::has_exited);
         if !has_ended {
             return false;
         }
-        if let Some(incarnation) = self.stopped.take() {
-            self.clean_from.set(incarnation);
+        if let Some(epoch) = self.stopped.take() {
+            self.clean_from.set(epoch);
         }
-        self.end(world, End::Kill, random);
+        self.terminate(world, Termination::Kill, random);
         true
     }
 

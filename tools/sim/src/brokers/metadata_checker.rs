@@ -62,7 +62,7 @@ impl MetadataChecker {
     }
 
     /// Checks the leaders in a Metadata response.
-    pub(super) fn metadata(&self, response: &MetadataResponse) {
+    pub(super) fn check_metadata(&self, response: &MetadataResponse) {
         for topic in &response.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             for partition in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
@@ -99,7 +99,7 @@ impl MetadataChecker {
     }
 
     /// Checks the controller in a cluster description.
-    pub(super) fn described(&self, description: &ClusterDescription) {
+    pub(super) fn check_controller(&self, description: &ClusterDescription) {
         let Some(controller) = description.controller else {
             return;
         };
@@ -139,13 +139,13 @@ impl MetadataChecker {
     }
 
     /// Checks that a newly assigned producer id is unique.
-    pub(super) fn producer_id(&self, id: i64) {
+    pub(super) fn check_producer_id(&self, id: i64) {
         let is_new = self.state.borrow_mut().producer_ids.insert(id);
-        self.record_violation(new_id(id, is_new));
+        self.record_violation(ensure_new_id(id, is_new));
     }
 }
 
-fn new_id(id: i64, is_new: bool) -> Result<(), Violation> {
+fn ensure_new_id(id: i64, is_new: bool) -> Result<(), Violation> {
     ensure!(is_new, "producer id {id} was allocated twice");
     Ok(())
 }

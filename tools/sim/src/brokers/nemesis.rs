@@ -13,9 +13,9 @@ use millrace_storage::disk::memory::Operation;
 
 use super::bit_flips::BitFlip;
 use super::faults::{Fault, Faults};
-use super::history::CLIENTS;
+use super::history::FIRST_CLIENT_ID;
 use super::ledger::Ledger;
-use super::machine::{End, Machine};
+use super::machine::{Machine, Termination};
 
 /// The approximate wall-clock time at which a world starts.
 pub(super) const START_WALL_TIME: Duration = Duration::from_secs(1_700_000_000);
@@ -88,11 +88,11 @@ pub(super) struct Nemesis {
     ledger: Rc<Ledger>,
     bit_flips: Vec<BitFlip>,
     /// The extra write latency of every disk during the fault phase.
-    slow_disks: Duration,
+    extra_disk_latency: Duration,
     /// The broker that is overloaded and has a crowded disk during the fault phase.
     overloaded: Option<ProcessId>,
     /// The process id of the most recent client.
-    clients: Rc<Cell<u32>>,
+    last_client_id: Rc<Cell<u32>>,
 }
 
 impl Nemesis {
@@ -100,7 +100,7 @@ impl Nemesis {
         machines: &[Rc<Machine>],
         seed: u64,
         faults: &Rc<RefCell<Faults>>,
-        clients: &Rc<Cell<u32>>,
+        last_client_id: &Rc<Cell<u32>>,
     ) -> Self {
         Self {
             machines: machines.to_vec(),
@@ -113,9 +113,9 @@ impl Nemesis {
             bit_rot_topic: None,
             ledger: Rc::default(),
             bit_flips: Vec::new(),
-            slow_disks: Duration::ZERO,
+            extra_disk_latency: Duration::ZERO,
             overloaded: None,
-            clients: Rc::clone(clients),
+            last_client_id: Rc::clone(last_client_id),
         }
     }
 
@@ -134,7 +134,7 @@ impl Nemesis {
 
     /// Increases the maximum write latency of every disk until the fault phase ends.
     pub(super) fn slow_down_disks(&mut self, extra_latency: Duration) {
-        self.slow_disks = extra_latency;
+        self.extra_disk_latency = extra_latency;
         self.machines
             .iter()
             .for_each(|it| it.pace.slow_down(extra_latency));
@@ -234,15 +234,15 @@ impl Nemesis {
         match fault {
             Fault::Kill | Fault::PowerLoss => {
                 let end = if fault == Fault::Kill {
-                    End::Kill
+                    Termination::Kill
                 } else {
-                    End::PowerLoss
+                    Termination::PowerLoss
                 };
-                machine.end(world, end, &mut self.random);
+                machine.terminate(world, end, &mut self.random);
                 self.schedule_repair(world, 2_500, move |world| machine.start(world));
             }
             Fault::FailingOpen => {
-                machine.end(world, End::Kill, &mut self.random);
+                machine.terminate(world, Termination::Kill, &mut self.random);
                 let (path, after) = match &self.bit_rot_topic {
                     Some(topic) => (format!("/data/logs/{topic}"), self.random.u64(..4)),
                     // Skip the opens of the metadata files, which the broker needs to start.
@@ -295,7 +295,7 @@ impl Nemesis {
             Fault::Storm => {
                 world.set_conditions(NetworkConditions {
                     max_delay: self.random_duration(100),
-                    lost: self.random.u32(..150),
+                    loss_per_mille: self.random.u32(..150),
                 });
                 self.schedule_repair(world, 2_000, |world| {
                     world.set_conditions(NetworkConditions::default())
@@ -303,7 +303,7 @@ impl Nemesis {
             }
             Fault::SlowDisk => {
                 machine.pace.slow_down(self.random_duration(200));
-                let baseline = self.slow_disks;
+                let baseline = self.extra_disk_latency;
                 self.schedule_repair(world, 2_000, move |_| machine.pace.slow_down(baseline));
             }
             Fault::HungDisk => {
@@ -311,7 +311,7 @@ impl Nemesis {
                 self.schedule_repair(world, 5_000, move |_| machine.pace.hang(false));
             }
             Fault::ClientsCut => {
-                let clients = CLIENTS..=self.clients.get();
+                let clients = FIRST_CLIENT_ID..=self.last_client_id.get();
                 let links =
                     clients.flat_map(|id| [(ProcessId(id), process), (process, ProcessId(id))]);
                 let links: Vec<_> = links.collect();
@@ -328,12 +328,12 @@ impl Nemesis {
                 let mut random = self.random.fork();
                 // A log that became read-only needs a restart.
                 self.schedule_repair(world, 2_500, move |world| {
-                    machine.end(world, End::Kill, &mut random);
+                    machine.terminate(world, Termination::Kill, &mut random);
                     machine.start(world);
                 });
             }
             Fault::BitRot => {
-                machine.end(world, End::PowerLoss, &mut self.random);
+                machine.terminate(world, Termination::PowerLoss, &mut self.random);
                 let topic = self.bit_rot_topic.as_deref().unwrap_or_default();
                 self.bit_flips.extend(BitFlip::flip(
                     &machine,
@@ -384,7 +384,7 @@ impl Nemesis {
     }
 
     /// Heals all faults.
-    pub(super) fn end(&mut self, world: &World) {
+    pub(super) fn heal_all(&mut self, world: &World) {
         for repair in std::mem::take(&mut self.repairs).into_values() {
             repair(world);
         }
@@ -394,7 +394,7 @@ impl Nemesis {
         }
         for flip in std::mem::take(&mut self.bit_flips) {
             let machine = Rc::clone(&flip.machine);
-            machine.end(world, End::Kill, &mut self.random);
+            machine.terminate(world, Termination::Kill, &mut self.random);
             flip.restore_bit();
         }
         for machine in self.machines.iter().filter(|machine| machine.should_run()) {
@@ -409,7 +409,7 @@ impl Nemesis {
 
     /// Restarts a broker that reports that it needs a restart.
     pub(super) fn restart(&mut self, world: &World, machine: &Machine) {
-        machine.end(world, End::Kill, &mut self.random);
+        machine.terminate(world, Termination::Kill, &mut self.random);
         machine.start(world);
     }
 }

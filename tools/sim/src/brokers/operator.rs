@@ -12,10 +12,10 @@ use millrace_wire::{
 };
 
 use super::client::{Client, OFFSETS};
+use super::context::ClientContext;
 use super::faults::Fault;
 use super::native::NativeLink;
 use super::requests;
-use super::setting::ClientContext;
 
 /// The longest pause between two requests, in milliseconds.
 const PAUSE_MS: u64 = 900;
@@ -26,11 +26,11 @@ const REPLICAS: usize = 3;
 const DELETE_RECORDS: i16 = 2;
 
 /// The timeout for a cluster change.
-const CHANGE: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client that performs random administrative actions.
 pub(super) struct Operator {
-    pub(super) setting: ClientContext,
+    pub(super) context: ClientContext,
     /// The broker being decommissioned. There is one at a time, so that the others have room for
     /// its replicas.
     pub(super) decommissioning: Option<BrokerId>,
@@ -49,7 +49,7 @@ impl Client {
     pub(super) async fn describe(&self) -> Option<ClusterDescription> {
         match self.call_cluster(ClusterAsk::Describe).await? {
             ClusterTold::Described(described) => {
-                self.metadata_checker.described(&described);
+                self.metadata_checker.check_controller(&described);
                 Some(described)
             }
             other => panic!("expected a cluster description, got {other:?}"),
@@ -69,7 +69,7 @@ impl Client {
 impl Operator {
     /// Acts until the quiet phase.
     pub(super) async fn run(mut self) {
-        while !self.setting.is_quiet.get() {
+        while !self.context.is_quiet.get() {
             // Rejected requests are expected.
             let _ = self.run_random_action().await;
             sleep(Duration::from_millis(random() % PAUSE_MS)).await;
@@ -78,8 +78,8 @@ impl Operator {
 
     /// Reassigns replicas and moves leaders until the quiet phase.
     pub(super) async fn move_replicas(self) {
-        while !self.setting.is_quiet.get() {
-            let _ = match self.setting.client.describe().await {
+        while !self.context.is_quiet.get() {
+            let _ = match self.context.client.describe().await {
                 Some(cluster) if random().is_multiple_of(2) => self.reassign(&cluster).await,
                 _ => self.move_leadership().await,
             };
@@ -88,7 +88,7 @@ impl Operator {
     }
 
     async fn run_random_action(&mut self) -> Option<()> {
-        let cluster = self.setting.client.describe().await?;
+        let cluster = self.context.client.describe().await?;
         match random() % 16 {
             0..=2 => self.reassign(&cluster).await,
             3 => self.elect().await,
@@ -96,7 +96,7 @@ impl Operator {
             8 => self.change_voters(&cluster, true).await,
             9..=10 => self.change_voters(&cluster, false).await,
             11..=12 => self.decommission(&cluster).await,
-            13 => self.setting.client.compare().await,
+            13 => self.context.client.compare().await,
             _ => self.delete().await,
         }?;
         self.unregister(&cluster).await
@@ -104,8 +104,8 @@ impl Operator {
 
     async fn call(&self, request: ClusterAsk, fault: Fault) -> Option<()> {
         tracing::debug!(ask = ?request, "sent an operator request");
-        self.setting.client.call_cluster(request).await?;
-        self.setting.faults.borrow_mut().add(fault);
+        self.context.client.call_cluster(request).await?;
+        self.context.faults.borrow_mut().add(fault);
         Some(())
     }
 
@@ -113,15 +113,15 @@ impl Operator {
     async fn topic(&self) -> Option<Topic> {
         let name = match random() % 4 {
             0 => OFFSETS,
-            _ => self.setting.topic,
+            _ => self.context.topic,
         };
-        let metadata = self.setting.client.native_metadata(name).await?;
+        let metadata = self.context.client.native_metadata(name).await?;
         metadata.topics.into_iter().next()
     }
 
     async fn reassign(&self, cluster: &ClusterDescription) -> Option<()> {
         let log = log_of(&self.topic().await?, random());
-        let mut brokers: Vec<_> = serving(cluster).map(|it| it.info.id).collect();
+        let mut brokers: Vec<_> = active_brokers(cluster).map(|it| it.info.id).collect();
         let mut target = Vec::new();
         while target.len() < REPLICAS && !brokers.is_empty() {
             let count = brokers.len() as u64;
@@ -143,22 +143,22 @@ impl Operator {
     }
 
     async fn move_leadership(&self) -> Option<()> {
-        let name = self.setting.topic;
-        let topic = self.setting.client.native_metadata(name).await?;
+        let name = self.context.topic;
+        let topic = self.context.client.native_metadata(name).await?;
         let log = log_of(topic.topics.first()?, random());
         let request = Request::DescribeTopic {
             name: name.to_owned(),
         };
-        let Response::Topic(described) = self.setting.client.call_native(&request).await? else {
+        let Response::Topic(described) = self.context.client.call_native(&request).await? else {
             return None;
         };
-        let held = &described.partitions[log.partition.0 as usize];
-        let mut replicas = held.replicas.clone();
+        let partition = &described.partitions[log.partition.0 as usize];
+        let mut replicas = partition.replicas.clone();
         let leader = replicas
             .iter()
-            .position(|id| held.leader.broker == Some(*id))?;
+            .position(|id| partition.leader.broker == Some(*id))?;
         replicas.swap(0, leader);
-        move_leadership(&self.setting, log, replicas).await
+        move_leadership(&self.context, log, replicas).await
     }
 
     async fn change_voters(&self, cluster: &ClusterDescription, votes: bool) -> Option<()> {
@@ -166,7 +166,7 @@ impl Operator {
         let candidates = members.filter(|member| member.votes != votes);
         let candidates: Vec<_> = candidates.map(|member| member.broker).collect();
         let broker = *choose(&candidates)?;
-        self.setting.quorum_requests.record_request(broker, votes);
+        self.context.quorum_requests.record_request(broker, votes);
         match votes {
             true => {
                 let request = ClusterAsk::AddVoter { broker };
@@ -188,17 +188,17 @@ impl Operator {
                 .iter()
                 .any(|it| it.broker == broker && it.votes)
             {
-                self.setting.quorum_requests.record_request(broker, true);
+                self.context.quorum_requests.record_request(broker, true);
             }
             let request = ClusterAsk::Cordon {
                 broker,
                 cordoned: false,
             };
-            self.setting.client.call_cluster(request).await?;
+            self.context.client.call_cluster(request).await?;
             self.decommissioning = None;
             return Some(());
         }
-        let brokers: Vec<_> = serving(cluster).map(|it| it.info.id).collect();
+        let brokers: Vec<_> = active_brokers(cluster).map(|it| it.info.id).collect();
         let broker = *choose(&brokers)?;
         // The request may take effect even without a response.
         self.decommissioning = Some(broker);
@@ -220,22 +220,24 @@ impl Operator {
 
     /// Deletes some of the oldest records of a partition.
     async fn delete(&self) -> Option<()> {
-        let setting = &self.setting;
-        let metadata = setting.client.metadata(setting.topic).await?;
+        let context = &self.context;
+        let metadata = context.client.metadata(context.topic).await?;
         let partition = choose(&metadata.topics.first()?.partitions)?.partition_index;
-        let (mut link, _) = setting.client.leader(setting.topic, partition).await?;
+        let (mut link, _) = context.client.leader(context.topic, partition).await?;
         let (from, end) = (
-            setting.ledger.retained_from(partition),
-            setting.ledger.acknowledged_end(partition),
+            context.ledger.retained_from(partition),
+            context.ledger.acknowledged_end(partition),
         );
         let max_deleted = end.saturating_sub(from) / 2;
         let before = from + random() % max_deleted.max(1);
-        setting.ledger.deletes(partition, before);
-        let request = requests::delete_records(setting.topic, partition, before.cast_signed());
-        let deleted = link.call_within(DELETE_RECORDS, request, CHANGE).await?;
+        context.ledger.record_deletion(partition, before);
+        let request = requests::delete_records(context.topic, partition, before.cast_signed());
+        let deleted = link
+            .call_within(DELETE_RECORDS, request, CHANGE_TIMEOUT)
+            .await?;
         let code = deleted.topics.first()?.partitions.first()?.error_code;
         if ErrorCode::from_i16(code) == ErrorCode::None {
-            setting.faults.borrow_mut().add(Fault::Deletion);
+            context.faults.borrow_mut().add(Fault::Deletion);
         }
         Some(())
     }
@@ -244,7 +246,7 @@ impl Operator {
 /// Moves a partition's leadership to the second of these replicas and back to the first, the
 /// current leader, so that operations from its previous leader epoch complete in the new one.
 pub(super) async fn move_leadership(
-    setting: &ClientContext,
+    context: &ClientContext,
     log: LogId,
     mut replicas: Vec<BrokerId>,
 ) -> Option<()> {
@@ -253,7 +255,7 @@ pub(super) async fn move_leadership(
     if replicas.len() > REPLICAS {
         return None;
     }
-    let link = NativeLink::to(*replicas.first()?).await?;
+    let link = NativeLink::connect(*replicas.first()?).await?;
     for _ in 0..2 {
         let second = 1.min(replicas.len() - 1);
         replicas.swap(0, second);
@@ -262,12 +264,12 @@ pub(super) async fn move_leadership(
         for request in [reassign, ClusterAsk::ElectPreferred { logs: vec![log] }] {
             link.call(&Request::Cluster(request)).await?.ok()?;
         }
-        setting.faults.borrow_mut().add(Fault::MovedLeaders);
+        context.faults.borrow_mut().add(Fault::MovedLeaders);
     }
     Some(())
 }
 
-fn serving(cluster: &ClusterDescription) -> impl Iterator<Item = &BrokerStanding> {
+fn active_brokers(cluster: &ClusterDescription) -> impl Iterator<Item = &BrokerStanding> {
     let brokers = cluster.brokers.iter();
     brokers.filter(|it| it.mode == BrokerMode::Active)
 }

@@ -9,7 +9,7 @@ use millrace_model::ErrorCode;
 use millrace_runtime::simulated::ProcessId;
 use millrace_runtime::sleep;
 
-use super::client::{Client, Link, PRODUCE, UNANSWERED};
+use super::client::{Client, Link, MAX_RESPONSE_TIME, PRODUCE};
 use super::scripted::{LITTLE_MEMORY, ScriptedCluster, TIMEOUT};
 use super::topics::{code_of, create, produce_filler, ready_leader};
 
@@ -66,7 +66,9 @@ pub fn run_on_two_shards(seed: u64, suspension: Duration) -> Vec<ErrorCode> {
         link.send(PRODUCE, &request.into())
             .await
             .expect("the broker reads");
-        let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
+        let response = link
+            .receive::<ProduceRequest>(PRODUCE, MAX_RESPONSE_TIME)
+            .await;
         let response = response.expect("the broker responds");
         // The late results arrive after the connection has closed.
         drop(link);
@@ -96,7 +98,7 @@ fn while_suspended(
     let leader_slot = Rc::clone(&leader);
     let codes = cluster.spawn(async move {
         let link = prepare(client).await;
-        leader_slot.set(Some(link.to()));
+        leader_slot.set(Some(link.address()));
         produce(link).await
     });
     world.run_until(TIMEOUT, || leader.get().is_some());
@@ -123,7 +125,9 @@ async fn produce(mut link: Link, timeouts_ms: &[i32]) -> Vec<ErrorCode> {
     }
     let mut codes = Vec::new();
     for _ in timeouts_ms {
-        let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
+        let response = link
+            .receive::<ProduceRequest>(PRODUCE, MAX_RESPONSE_TIME)
+            .await;
         codes.push(code_of(&response.expect("the broker responds")));
     }
     codes

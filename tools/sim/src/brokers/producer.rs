@@ -10,10 +10,10 @@ use millrace_model::{
 };
 use millrace_runtime::{random, sleep};
 
-use super::client::{Link, PRODUCE, UNANSWERED, pause};
+use super::client::{Link, MAX_RESPONSE_TIME, PRODUCE, pause};
+use super::context::ClientContext;
 use super::ledger::RecordId;
 use super::requests;
-use super::setting::ClientContext;
 use crate::trace::Violation;
 
 const INIT_PRODUCER_ID: i16 = 4;
@@ -22,7 +22,7 @@ const INIT_PRODUCER_ID: i16 = 4;
 const MAX_IN_FLIGHT: usize = 5;
 
 /// The maximum number of records in a batch.
-const RECORDS: u64 = 3;
+const MAX_BATCH_RECORDS: u64 = 3;
 
 struct Batch {
     first: u64,
@@ -31,7 +31,7 @@ struct Batch {
 
 /// A producer for one partition that reports its acknowledgements to the ledger.
 pub(super) struct Producer {
-    pub(super) setting: ClientContext,
+    pub(super) context: ClientContext,
     pub(super) number: u32,
     pub(super) partition: i32,
     pub(super) is_idempotent: bool,
@@ -63,13 +63,13 @@ impl Producer {
                 waiting = waiting.len(),
                 "looking for the leader"
             );
-            let ClientContext { client, topic, .. } = &self.setting;
+            let ClientContext { client, topic, .. } = &self.context;
             match client.leader(topic, self.partition).await {
                 // Like Kafka's clients, never return to a leader of an earlier epoch.
                 Some((_, epoch)) if epoch < newest => pause().await,
                 Some((link, epoch)) => {
                     newest = epoch;
-                    self.setting
+                    self.context
                         .ledger
                         .record_leader_epoch(self.partition, epoch);
                     self.produce(link, stamp, &mut waiting, &mut next).await;
@@ -82,7 +82,7 @@ impl Producer {
     /// Whether the producer may stop. Faults may have blocked every batch, and the partition's
     /// consumers wait for at least one.
     fn may_end(&self) -> bool {
-        self.setting.is_quiet.get() && self.setting.ledger.acknowledged_end(self.partition) > 0
+        self.context.is_quiet.get() && self.context.ledger.acknowledged_end(self.partition) > 0
     }
 
     pub(super) async fn init_producer_id(&self) -> (ProducerId, ProducerEpoch) {
@@ -93,9 +93,9 @@ impl Producer {
                 ..InitProducerIdRequest::default()
             };
             let pending = async {
-                self.setting
+                self.context
                     .client
-                    .any()
+                    .connect_to_any()
                     .await?
                     .call(INIT_PRODUCER_ID, request)
                     .await
@@ -105,10 +105,10 @@ impl Producer {
             if let Some(initialized) = response
                 && initialized.error_code == 0
             {
-                self.setting
+                self.context
                     .client
                     .metadata_checker
-                    .producer_id(initialized.producer_id);
+                    .check_producer_id(initialized.producer_id);
                 return (
                     ProducerId(initialized.producer_id),
                     ProducerEpoch(initialized.producer_epoch),
@@ -134,7 +134,7 @@ impl Producer {
                     if self.may_end() {
                         break;
                     }
-                    let count = 1 + random() % RECORDS;
+                    let count = 1 + random() % MAX_BATCH_RECORDS;
                     waiting.push_back(Batch {
                         first: *next,
                         count,
@@ -150,10 +150,13 @@ impl Producer {
             if sent == 0 {
                 return;
             }
-            let response = match link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await {
+            let response = match link
+                .receive::<ProduceRequest>(PRODUCE, MAX_RESPONSE_TIME)
+                .await
+            {
                 Ok(response) => response,
                 Err(reason) => {
-                    self.setting.on_timeout(reason, "a producer");
+                    self.context.on_timeout(reason, "a producer");
                     return self.drop_if_indeterminate(waiting);
                 }
             };
@@ -171,7 +174,7 @@ impl Producer {
                 Next::Continue => sent -= 1,
                 Next::FindLeader => return pause().await,
             }
-            sleep(Duration::from_millis(random() % self.setting.max_pause_ms)).await;
+            sleep(Duration::from_millis(random() % self.context.max_pause_ms)).await;
         }
     }
 
@@ -210,17 +213,15 @@ impl Producer {
                 let base = u64::try_from(outcome.base_offset).ok();
                 let base = base.filter(|_| code == ErrorCode::None);
                 for at in 0..batch.count {
-                    let sent = RecordId {
+                    let id = RecordId {
                         producer: self.number,
                         number: batch.first + at,
                     };
                     let offset = base.map(|base| base + at);
-                    self.setting
-                        .ledger
-                        .acknowledged(self.partition, sent, offset);
+                    self.context.ledger.record_ack(self.partition, id, offset);
                     if let Ok(start) = u64::try_from(outcome.log_start_offset) {
-                        let ledger = &self.setting.ledger;
-                        ledger.record_start_at_ack(self.partition, sent, start);
+                        let ledger = &self.context.ledger;
+                        ledger.record_start_at_ack(self.partition, id, start);
                     }
                 }
                 Next::Continue
@@ -236,7 +237,7 @@ impl Producer {
             }
             _ => {
                 let message = outcome.error_message.as_deref().unwrap_or_default();
-                self.setting.ledger.note(Err(Violation(format!(
+                self.context.ledger.note(Err(Violation(format!(
                     "producer {} of partition {} got a fatal error: {code:?} {message}",
                     self.number, self.partition
                 ))));
@@ -252,7 +253,7 @@ impl Producer {
         let words = outcome.error_message.iter().flat_map(|it| it.split(' '));
         let mut numbers = words.filter_map(|word| word.parse::<i64>().ok());
         code == ErrorCode::OutOfOrderSequenceNumber
-            && self.setting.ledger.has_retention(self.partition)
+            && self.context.ledger.has_retention(self.partition)
             && matches!((numbers.next(), numbers.next_back()), (Some(first), Some(last)) if first < last)
     }
 
@@ -266,20 +267,20 @@ impl Producer {
             producer: self.number,
             number,
         });
-        request(&self.setting, self.partition, None, producer, records)
+        request(&self.context, self.partition, None, producer, records)
     }
 }
 
 /// Builds a batch whose record values identify their producer and number.
 pub(super) fn batch_of(
-    setting: &ClientContext,
+    context: &ClientContext,
     records: impl Iterator<Item = RecordId>,
 ) -> BatchBuilder {
     let mut builder = BatchBuilder::new();
     let now = requests::timestamp();
-    for sent in records {
+    for id in records {
         let no_headers: [Header<'_>; 0] = [];
-        let text = sent.text() + &" ".repeat(setting.next_padding());
+        let text = id.text() + &" ".repeat(context.next_padding());
         let added = builder.append(None, Some(text.as_bytes()), no_headers, now);
         added.expect("a few records fit in a batch");
     }
@@ -288,13 +289,13 @@ pub(super) fn batch_of(
 
 /// Builds a Produce request for a partition. It is transactional if a transactional id is given.
 pub(super) fn request(
-    setting: &ClientContext,
+    context: &ClientContext,
     partition: i32,
     transactional_id: Option<&str>,
     producer: Option<ProducerStamp>,
     records: impl Iterator<Item = RecordId>,
 ) -> ProduceRequest {
-    let mut builder = batch_of(setting, records);
+    let mut builder = batch_of(context, records);
     builder.set_in_transaction(transactional_id.is_some());
     let spec = BatchSpec {
         producer,
@@ -303,6 +304,6 @@ pub(super) fn request(
     let records = builder.build(&spec).expect("there are records");
     ProduceRequest {
         transactional_id: transactional_id.map(str::to_owned),
-        ..requests::produce(setting.topic, [partition], records.into())
+        ..requests::produce(context.topic, [partition], records.into())
     }
 }

@@ -25,14 +25,14 @@ pub(super) struct Profile {
     /// How long a follower may lag and stay in sync.
     lag_ms: u32,
     /// The maximum extra write latency on every disk during the fault phase.
-    pub(super) slow_disks: Duration,
+    pub(super) extra_disk_latency: Duration,
     /// The longest time between two faults.
     pub(super) max_fault_interval_ms: u64,
     /// Whether one machine is overloaded and nearly out of space, with a topic that has short
     /// retention.
     pub(super) is_overloaded: bool,
     /// Whether faults are injected during ISR changes; see [`super::ambush`].
-    pub(super) has_ambushes: bool,
+    pub(super) has_isr_faults: bool,
     /// Whether topics are repeatedly created and deleted.
     pub(super) has_transient_topics: bool,
     /// Whether faults hit a coordinator right after it responds.
@@ -47,12 +47,12 @@ impl Profile {
         Self {
             has_low_memory: one_in(4),
             is_overloaded: one_in(4),
-            has_ambushes: one_in(3),
+            has_isr_faults: one_in(3),
             has_transient_topics: one_in(4),
             has_coordinator_faults: one_in(3),
             deletes_cached: one_in(4),
             lag_ms: [300, 1_200, MAX_LAG_MS][random.usize(..3)],
-            slow_disks: Duration::from_millis([0, 0, 10, 50][random.usize(..4)]),
+            extra_disk_latency: Duration::from_millis([0, 0, 10, 50][random.usize(..4)]),
             max_fault_interval_ms: random.u64(600..1_800),
         }
     }

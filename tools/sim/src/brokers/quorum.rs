@@ -24,7 +24,7 @@ struct State {
 
 impl QuorumRequests {
     /// Records the initial number of voters.
-    pub(super) fn begins(&self, voters: usize) {
+    pub(super) fn record_initial_voters(&self, voters: usize) {
         self.0.borrow_mut().allowed_voters = voters.max(TARGET);
     }
 
@@ -69,9 +69,9 @@ impl QuorumRequests {
         // remain.
         let available = brokers.iter().filter(is_active).filter(|it| !it.cordoned);
         if available.clone().count() >= TARGET
-            && let Some(full) = brokers.iter().find(|it| it.cordoned && it.replicas > 0)
+            && let Some(undrained) = brokers.iter().find(|it| it.cordoned && it.replicas > 0)
         {
-            let (id, replicas) = (full.info.id, full.replicas);
+            let (id, replicas) = (undrained.info.id, undrained.replicas);
             return Some(format!(
                 "broker {id} is leaving but still has {replicas} replicas"
             ));
@@ -86,7 +86,7 @@ impl QuorumRequests {
             count => count,
         };
         // A lost voter may return while another replaces it.
-        let is_well = (min..=state.allowed_voters + 1).contains(&voters.len());
-        (!is_well).then(|| format!("the voters are {voters:?}"))
+        let is_expected = (min..=state.allowed_voters + 1).contains(&voters.len());
+        (!is_expected).then(|| format!("the voters are {voters:?}"))
     }
 }

@@ -7,21 +7,21 @@ use std::time::Duration;
 use millrace_runtime::{random, sleep};
 
 use super::client::{Link, pause};
+use super::context::ClientContext;
 use super::fetched::{FETCH, FetchParams, Fetched, IsolationLevel, partition_of};
-use super::setting::ClientContext;
 use crate::trace::Violation;
 
 /// Reads from random replicas at random offsets, forever.
-pub(super) async fn sample(setting: ClientContext, partitions: i32) {
+pub(super) async fn sample(context: ClientContext, partitions: i32) {
     loop {
         let partition = i32::try_from(random() % 1_000).unwrap_or(0) % partitions;
-        let broker = setting.client.brokers[usize::try_from(random() % 3).unwrap_or(0)];
-        let end = setting.transactions.end(partition);
+        let broker = context.client.brokers[usize::try_from(random() % 3).unwrap_or(0)];
+        let end = context.transactions.end(partition);
         if end > 0 {
             let mut from = random() % end;
-            if let Some(mut link) = Link::connect(broker, &setting.client.name).await {
+            if let Some(mut link) = Link::connect(broker, &context.client.name).await {
                 for _ in 0..4 {
-                    match fetch_once(&setting, &mut link, partition, from, Duration::ZERO).await {
+                    match fetch_once(&context, &mut link, partition, from, Duration::ZERO).await {
                         Some(next) if next > from => from = next,
                         _ => break,
                     }
@@ -33,70 +33,70 @@ pub(super) async fn sample(setting: ClientContext, partitions: i32) {
 }
 
 /// Reads everything from every replica.
-pub(super) async fn compare(setting: ClientContext, partitions: i32) {
+pub(super) async fn compare(context: ClientContext, partitions: i32) {
     for partition in 0..partitions {
-        for broker in setting.client.brokers.clone() {
-            read_all(&setting, broker, partition).await;
+        for broker in context.client.brokers.clone() {
+            read_all(&context, broker, partition).await;
         }
     }
 }
 
 /// Reads all undeleted records from every replica and checks them against the ledger.
-pub(super) async fn read_retained(setting: ClientContext) {
-    for partition in 0..setting.partitions {
-        for broker in replicas_of(&setting, partition).await {
-            read_replica(&setting, broker, partition).await;
+pub(super) async fn read_retained(context: ClientContext) {
+    for partition in 0..context.partitions {
+        for broker in replicas_of(&context, partition).await {
+            read_replica(&context, broker, partition).await;
         }
     }
 }
 
-async fn replicas_of(setting: &ClientContext, partition: i32) -> Vec<SocketAddr> {
+async fn replicas_of(context: &ClientContext, partition: i32) -> Vec<SocketAddr> {
     loop {
-        let metadata = setting.client.metadata(setting.topic).await;
+        let metadata = context.client.metadata(context.topic).await;
         let topics = metadata.into_iter().flat_map(|it| it.topics);
         let mut partitions = topics.flat_map(|topic| topic.partitions);
         if let Some(entry) = partitions.find(|it| it.partition_index == partition) {
             let at = |id: &i32| usize::try_from(*id).expect("brokers have numbers") - 1;
             let replicas = entry.replica_nodes.iter();
-            return replicas.map(|id| setting.client.brokers[at(id)]).collect();
+            return replicas.map(|id| context.client.brokers[at(id)]).collect();
         }
         pause().await;
     }
 }
 
-async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i32) {
-    let ledger = &setting.ledger;
+async fn read_replica(context: &ClientContext, broker: SocketAddr, partition: i32) {
+    let ledger = &context.ledger;
     let (mut from, end) = (
         ledger.retained_from(partition),
         ledger.acknowledged_end(partition),
     );
     while from < end {
         let query = FetchParams {
-            topic: setting.topic,
+            topic: context.topic,
             partition,
             from,
-            view: IsolationLevel::All,
+            isolation_level: IsolationLevel::Uncommitted,
             leader_epoch: -1,
             max_bytes: 1 << 20,
-            wait: setting.final_fetch_wait,
+            wait: context.final_fetch_wait,
         };
         let pending = async {
-            let mut link = Link::connect(broker, &setting.client.name).await?;
+            let mut link = Link::connect(broker, &context.client.name).await?;
             let data = partition_of(link.call(FETCH, query.request()).await?)?;
             (data.error_code == 0).then_some(data)
         };
         let Some(data) = pending.await else {
             // The cluster may have rebalanced in the meantime.
-            if !replicas_of(setting, partition).await.contains(&broker) {
+            if !replicas_of(context, partition).await.contains(&broker) {
                 return;
             }
             pause().await;
             continue;
         };
-        match Fetched::take(data, from, IsolationLevel::All) {
+        match Fetched::parse(data, from, IsolationLevel::Uncommitted) {
             Ok(fetched) => {
                 for record in &fetched.records {
-                    ledger.read(partition, record.offset, record.sent);
+                    ledger.record_read(partition, record.offset, record.id);
                 }
                 if fetched.next == from {
                     pause().await;
@@ -105,21 +105,21 @@ async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i3
             }
             Err(Violation(reason)) => {
                 let reason = format!("partition {partition} at {broker}: {reason}");
-                return setting.note(Err(Violation(reason)));
+                return context.note(Err(Violation(reason)));
             }
         }
     }
 }
 
-async fn read_all(setting: &ClientContext, broker: SocketAddr, partition: i32) {
+async fn read_all(context: &ClientContext, broker: SocketAddr, partition: i32) {
     let (mut from, mut link) = (0, None);
-    while from < setting.transactions.end(partition) {
+    while from < context.transactions.end(partition) {
         if link.is_none() {
-            link = Link::connect(broker, &setting.client.name).await;
+            link = Link::connect(broker, &context.client.name).await;
         }
         let next = match &mut link {
             Some(link) => {
-                fetch_once(setting, link, partition, from, setting.final_fetch_wait).await
+                fetch_once(context, link, partition, from, context.final_fetch_wait).await
             }
             None => None,
         };
@@ -132,17 +132,17 @@ async fn read_all(setting: &ClientContext, broker: SocketAddr, partition: i32) {
 
 /// Fetches once and returns the next offset.
 async fn fetch_once(
-    setting: &ClientContext,
+    context: &ClientContext,
     link: &mut Link,
     partition: i32,
     from: u64,
     wait: Duration,
 ) -> Option<u64> {
     let query = FetchParams {
-        topic: setting.topic,
+        topic: context.topic,
         partition,
         from,
-        view: IsolationLevel::Committed,
+        isolation_level: IsolationLevel::Committed,
         leader_epoch: -1,
         max_bytes: i32::try_from(500 + random() % 50_000).unwrap_or(500),
         wait,
@@ -151,16 +151,16 @@ async fn fetch_once(
     if data.error_code != 0 {
         return None;
     }
-    let compared = Fetched::take(data, from, IsolationLevel::Committed).and_then(|fetched| {
-        let transactions = &setting.transactions;
+    let compared = Fetched::parse(data, from, IsolationLevel::Committed).and_then(|fetched| {
+        let transactions = &context.transactions;
         transactions.compare(partition, from, &fetched)?;
         Ok(fetched.next)
     });
     match compared {
         Ok(next) => Some(next),
         Err(Violation(reason)) => {
-            let reason = format!("{reason} (at {})", link.to());
-            setting.note(Err(Violation(reason)));
+            let reason = format!("{reason} (at {})", link.address());
+            context.note(Err(Violation(reason)));
             None
         }
     }

@@ -16,7 +16,7 @@ use millrace_storage::disk::memory::Operation;
 
 use super::client::{CoordinatorType, Link, PRODUCE, retry};
 use super::coordinator::Coordinator;
-use super::machine::End;
+use super::machine::Termination;
 use super::requests;
 use super::scripted::{LITTLE_MEMORY, ScriptedCluster, TIMEOUT};
 use super::topics::{code_of, produce_filler, ready_leader};
@@ -34,14 +34,19 @@ impl ScriptedCluster {
         assert!(self.world.run_until(TIMEOUT, are_serving));
         let request = requests::create_topic_on(topic, 1, replicas, settings);
         let client = self.client.clone();
-        let response = self.complete(async move { client.any().await?.call(5, request).await });
+        let response =
+            self.complete(async move { client.connect_to_any().await?.call(5, request).await });
         assert_eq!(response.unwrap().topics[0].error_code, 0);
         self.world.run_for(Duration::from_secs(1));
     }
 
     /// Kills broker 2, and waits until broker 1 is alone in the ISR.
     fn kill_follower(&self) {
-        self.machines[1].end(&self.world, End::Kill, &mut fastrand::Rng::with_seed(1));
+        self.machines[1].terminate(
+            &self.world,
+            Termination::Kill,
+            &mut fastrand::Rng::with_seed(1),
+        );
         self.world.run_for(Duration::from_secs(15));
         assert_eq!(self.machines[0].replicas(TOPIC)[0].state.in_sync.len(), 1);
     }

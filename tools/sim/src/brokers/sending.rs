@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use millrace_kafka::ProduceRequest;
 use millrace_model::{ErrorCode, ProducerStamp, Sequence};
 
-use super::client::{Link, UNANSWERED, pause};
+use super::client::{Link, MAX_RESPONSE_TIME, pause};
+use super::context::{ClientContext, TOPIC};
 use super::ledger::RecordId;
 use super::producer::request;
-use super::setting::{ClientContext, TOPIC};
 use super::transactions::TransactionName;
 
 /// A batch's records and base sequence.
@@ -32,7 +32,7 @@ pub(super) struct PendingBatches {
     pub(super) partition: i32,
     pub(super) batches: VecDeque<Batch>,
     link: Option<Link>,
-    newest: i32,
+    newest_epoch: i32,
 }
 
 impl PendingBatches {
@@ -41,29 +41,29 @@ impl PendingBatches {
             partition,
             batches,
             link: None,
-            newest: 0,
+            newest_epoch: 0,
         }
     }
 
     /// Sends all remaining batches, unless they are already in flight.
-    pub(super) async fn send(&mut self, setting: &ClientContext, terms: &SendParams<'_>) {
+    pub(super) async fn send(&mut self, context: &ClientContext, params: &SendParams<'_>) {
         if self.link.is_some() || self.batches.is_empty() {
             return;
         }
-        let (mut link, epoch) = match setting.client.leader(TOPIC, self.partition).await {
-            Some((link, epoch)) if epoch >= self.newest => (link, epoch),
+        let (mut link, epoch) = match context.client.leader(TOPIC, self.partition).await {
+            Some((link, epoch)) if epoch >= self.newest_epoch => (link, epoch),
             _ => return pause().await,
         };
-        self.newest = epoch;
+        self.newest_epoch = epoch;
         for batch in &self.batches {
             let stamp = ProducerStamp {
                 base_sequence: Sequence(batch.sequence),
-                ..terms.stamp
+                ..params.stamp
             };
             let records = batch.records.iter().copied();
-            let id = Some(terms.transactional_id);
-            let request = request(setting, self.partition, id, Some(stamp), records);
-            if link.send(terms.version, &request.into()).await.is_none() {
+            let id = Some(params.transactional_id);
+            let request = request(context, self.partition, id, Some(stamp), records);
+            if link.send(params.version, &request.into()).await.is_none() {
                 return;
             }
         }
@@ -76,7 +76,7 @@ impl PendingBatches {
     /// The code of a non-retriable error.
     pub(super) async fn receive_responses(
         &mut self,
-        setting: &ClientContext,
+        context: &ClientContext,
         name: TransactionName,
         version: i16,
     ) -> Result<(), ErrorCode> {
@@ -84,10 +84,13 @@ impl PendingBatches {
             return Ok(());
         };
         while let Some(batch) = self.batches.front() {
-            let response = match link.receive::<ProduceRequest>(version, UNANSWERED).await {
+            let response = match link
+                .receive::<ProduceRequest>(version, MAX_RESPONSE_TIME)
+                .await
+            {
                 Ok(response) => response,
                 Err(reason) => {
-                    setting.on_timeout(reason, "a transactional producer");
+                    context.on_timeout(reason, "a transactional producer");
                     return Ok(());
                 }
             };
@@ -103,10 +106,10 @@ impl PendingBatches {
             match code {
                 ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
                     let base = u64::try_from(outcome.base_offset).ok();
-                    for (at, sent) in (0..).zip(&batch.records) {
+                    for (at, id) in (0..).zip(&batch.records) {
                         let offset = base.map(|base| base + at);
-                        setting.ledger.acknowledged(self.partition, *sent, offset);
-                        setting.transactions.record_ack(name, self.partition, *sent);
+                        context.ledger.record_ack(self.partition, *id, offset);
+                        context.transactions.record_ack(name, self.partition, *id);
                     }
                     self.batches.pop_front();
                 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use millrace_runtime::simulated::ProcessId;
 
-use super::history::{CLIENTS, History};
+use super::history::{FIRST_CLIENT_ID, History};
 use crate::trace::{Violation, ensure};
 
 /// The time for work in progress to finish after the last client stops.
@@ -15,13 +15,13 @@ const QUIESCE_TIME: Duration = Duration::from_secs(2);
 const MEASUREMENT_TIME: Duration = Duration::from_secs(2);
 
 /// The maximum task polls per broker per second.
-const MAX_STEPS: u64 = 2_000;
+const MAX_POLLS: u64 = 2_000;
 
 impl History {
     /// Stops all clients and checks that the brokers are idle.
     pub(super) fn check_idle(&self) -> Result<(), Violation> {
-        for client in CLIENTS..=self.last_client() {
-            self.world.end(ProcessId(client));
+        for client in FIRST_CLIENT_ID..=self.last_client() {
+            self.world.kill(ProcessId(client));
         }
         self.advance(QUIESCE_TIME)?;
         let before = self.world.polls();
@@ -30,7 +30,7 @@ impl History {
         let brokers = self.brokers() as u64;
         tracing::debug!(steps, brokers, "steps in one idle second");
         ensure!(
-            steps <= brokers * MAX_STEPS,
+            steps <= brokers * MAX_POLLS,
             "{brokers} idle brokers take {steps} steps per second"
         );
         Ok(())

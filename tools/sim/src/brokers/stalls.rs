@@ -14,10 +14,10 @@ use millrace_model::{BrokerId, PartitionId};
 use millrace_runtime::{elapsed, now, sleep};
 
 use super::client::{Link, METADATA, PRODUCE, pause};
+use super::context::ClientContext;
 use super::faults::Fault;
 use super::history::{CHECK_INTERVAL, History};
 use super::machine::Machine;
-use super::setting::ClientContext;
 use super::steady_transactions;
 use super::topics::{code_of, produce_filler};
 use crate::trace::{Violation, ensure};
@@ -96,7 +96,7 @@ impl Trial {
     }
 
     /// Returns the longest allowed wait of a producer.
-    fn bound(self) -> Duration {
+    fn max_wait(self) -> Duration {
         Duration::from_secs(match self {
             Self::HungDisk => 5,
             Self::CutOff => 10,
@@ -145,18 +145,18 @@ impl History {
         }
         self.await_preferred_leaders()?;
         let producers = Rc::<Producers>::default();
-        for partition in 0..self.setting.partitions {
+        for partition in 0..self.context.partitions {
             self.client(produce(
-                self.setting.clone(),
+                self.context.clone(),
                 partition,
                 Rc::clone(&producers),
             ));
         }
         for producer in (0..TRANSACTORS).filter(|_| has_transactions) {
-            let (producers, age) = (Rc::clone(&producers), Rc::clone(&self.setting.age));
-            let start_timer = move || producers.begin(age.get());
-            let setting = self.setting.clone();
-            self.client(steady_transactions::run(setting, producer, start_timer));
+            let (producers, age) = (Rc::clone(&producers), Rc::clone(&self.context.age));
+            let start_timer = move || producers.start_timer(age.get());
+            let context = self.context.clone();
+            self.client(steady_transactions::run(context, producer, start_timer));
         }
         let mut sets = InSyncSets::default();
         self.watch(HEALTHY_PERIOD, &mut sets)?;
@@ -170,13 +170,13 @@ impl History {
             },
             &mut sets,
         )?;
-        let ended = self.world.age();
+        let ended_at = self.world.age();
         producers.are_paused.set(false);
         self.watch(HEALTHY_PERIOD, &mut sets)?;
         self.heal();
         while sets.newest.values().any(|(_, in_sync)| in_sync.len() < 3) {
             ensure!(
-                self.world.age() < ended + RECOVERY_TIMEOUT,
+                self.world.age() < ended_at + RECOVERY_TIMEOUT,
                 "{trial:?}: not all replicas are back in sync: {:?}",
                 sets.newest
             );
@@ -187,7 +187,7 @@ impl History {
             .waits_in(started_at..Duration::MAX, self.world.age())
             .pop();
         let longest = longest.unwrap_or_default();
-        let bound = trial.bound() + u32::from(has_transactions) * TRANSACTION_EXTRA;
+        let bound = trial.max_wait() + u32::from(has_transactions) * TRANSACTION_EXTRA;
         ensure!(
             longest <= bound,
             "{trial:?} on broker {}: a producer waited {longest:?}",
@@ -211,7 +211,7 @@ impl History {
             };
             let (healthy, slow) = (
                 median(Duration::ZERO..started_at),
-                median(started_at + SLOW_DISK_SETTLE_TIME..ended),
+                median(started_at + SLOW_DISK_SETTLE_TIME..ended_at),
             );
             ensure!(
                 slow <= 2 * healthy,
@@ -228,7 +228,7 @@ impl History {
         let replicas = || {
             self.machines
                 .iter()
-                .flat_map(|it| it.replicas(self.setting.topic))
+                .flat_map(|it| it.replicas(self.context.topic))
         };
         while replicas().any(|it| it.state.leader != it.state.replicas.first().copied()) {
             ensure!(
@@ -285,7 +285,7 @@ impl History {
             }
             Trial::LongAbsence => unreachable!("this trial runs as a separate history"),
         };
-        self.setting.faults.borrow_mut().add(fault);
+        self.context.faults.borrow_mut().add(fault);
     }
 
     fn heal(&self) {
@@ -302,7 +302,7 @@ impl History {
         let end = self.world.age() + time;
         while self.world.age() < end {
             self.advance(CHECK_INTERVAL)?;
-            let topic = self.setting.topic;
+            let topic = self.context.topic;
             for replica in self.machines.iter().flat_map(|it| it.replicas(topic)) {
                 let (partition, state) = (replica.log.partition, replica.state);
                 let (epoch, in_sync) = sets.newest.entry(partition).or_default();
@@ -319,10 +319,10 @@ impl History {
 
 impl Producers {
     /// Starts timing a wait at virtual time `age`. Calling the returned closure ends it.
-    fn begin(self: &Rc<Self>, age: Duration) -> impl FnOnce() + use<> {
-        let (sent, index, producers) = (now(), self.waits.borrow().len(), Rc::clone(self));
+    fn start_timer(self: &Rc<Self>, age: Duration) -> impl FnOnce() + use<> {
+        let (sent_at, index, producers) = (now(), self.waits.borrow().len(), Rc::clone(self));
         self.waits.borrow_mut().push((age, None));
-        move || producers.waits.borrow_mut()[index].1 = Some(elapsed(sent))
+        move || producers.waits.borrow_mut()[index].1 = Some(elapsed(sent_at))
     }
 
     /// Returns the waits of the records first sent in this span, shortest first. An unfinished wait
@@ -337,44 +337,44 @@ impl Producers {
 }
 
 /// Sends one record after the other with `acks=all`, each until it is acknowledged.
-async fn produce(setting: ClientContext, partition: i32, producers: Rc<Producers>) {
+async fn produce(context: ClientContext, partition: i32, producers: Rc<Producers>) {
     let mut link = None;
     loop {
         sleep(Duration::from_millis(100)).await;
         if producers.are_paused.get() {
             continue;
         }
-        let done = producers.begin(setting.age.get());
-        while send(&setting, partition, &mut link).await.is_none() {
+        let stop_timer = producers.start_timer(context.age.get());
+        while send(&context, partition, &mut link).await.is_none() {
             producers.retries.set(producers.retries.get() + 1);
             pause().await;
         }
-        done();
+        stop_timer();
     }
 }
 
 /// Makes one attempt. The connection is kept as long as its broker reports itself as the leader.
 async fn send(
-    setting: &ClientContext,
+    context: &ClientContext,
     partition: i32,
     cached_link: &mut Option<Link>,
 ) -> Option<()> {
     let mut link = match cached_link.take() {
         Some(link) => link,
-        None => setting.client.leader(setting.topic, partition).await?.0,
+        None => context.client.leader(context.topic, partition).await?.0,
     };
-    let mut request = produce_filler(setting.topic, partition, RECORD_LEN);
+    let mut request = produce_filler(context.topic, partition, RECORD_LEN);
     request.timeout_ms = i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
     let code = code_of(&link.call_within(PRODUCE, request, REQUEST_TIMEOUT).await?);
     let is_stored = code == millrace_model::ErrorCode::None;
-    if is_stored || reports_itself_as_leader(setting, partition, &mut link).await? {
+    if is_stored || reports_itself_as_leader(context, partition, &mut link).await? {
         *cached_link = Some(link);
     }
     is_stored.then_some(())
 }
 
 async fn reports_itself_as_leader(
-    setting: &ClientContext,
+    context: &ClientContext,
     partition: i32,
     link: &mut Link,
 ) -> Option<bool> {
@@ -384,11 +384,11 @@ async fn reports_itself_as_leader(
     };
     let metadata = link.call(METADATA, request).await?;
     let mut topics = metadata.topics.iter();
-    let topic = topics.find(|it| it.name.as_deref() == Some(setting.topic))?;
+    let topic = topics.find(|it| it.name.as_deref() == Some(context.topic))?;
     let entry = topic
         .partitions
         .iter()
         .find(|it| it.partition_index == partition)?;
     let leader = usize::try_from(entry.leader_id - 1).ok()?;
-    Some(setting.client.brokers[leader] == link.to())
+    Some(context.client.brokers[leader] == link.address())
 }

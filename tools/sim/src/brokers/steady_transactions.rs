@@ -7,9 +7,9 @@ use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequen
 use millrace_runtime::sleep;
 
 use super::client::{CoordinatorType, pause};
+use super::context::ClientContext;
 use super::coordinator::Coordinator;
 use super::producer::request;
-use super::setting::ClientContext;
 use super::topics::code_of;
 use super::transactions::TransactionName;
 
@@ -17,17 +17,17 @@ const INIT_PRODUCER_ID: i16 = 4;
 
 /// Versions with which the partition leader asks the coordinator to add the partition.
 const PRODUCE: i16 = 12;
-const END: i16 = 5;
+const END_TXN: i16 = 5;
 
 /// Runs transactions forever. Calls `start_timer` before each one, and the closure that it returns after
 /// the commit.
 pub(super) async fn run<Done: FnOnce()>(
-    setting: ClientContext,
+    context: ClientContext,
     producer: u32,
     start_timer: impl Fn() -> Done,
 ) {
     let id = format!("steady-{producer}");
-    let mut coordinator = Coordinator::new(&setting.client, CoordinatorType::Transactions, &id);
+    let mut coordinator = Coordinator::new(&context.client, CoordinatorType::Transactions, &id);
     let init = InitProducerIdRequest {
         transactional_id: Some(id.clone()),
         transaction_timeout_ms: 60_000,
@@ -39,15 +39,15 @@ pub(super) async fn run<Done: FnOnce()>(
         (_, code) => panic!("{id} gets no producer id: {code:?}"),
     };
     for number in 0.. {
-        let done = start_timer();
+        let stop_timer = start_timer();
         let stamp = ProducerStamp {
             id: ProducerId(identity.0),
             epoch: ProducerEpoch(identity.1),
             base_sequence: Sequence(0),
         };
-        for partition in 0..setting.partitions {
+        for partition in 0..context.partitions {
             let name = TransactionName { producer, number };
-            while write(&setting, partition, &id, stamp, name).await != Some(ErrorCode::None) {
+            while write(&context, partition, &id, stamp, name).await != Some(ErrorCode::None) {
                 pause().await;
             }
         }
@@ -57,24 +57,24 @@ pub(super) async fn run<Done: FnOnce()>(
             producer_epoch: identity.1,
             committed: true,
         };
-        identity = match coordinator.call(END, end).await {
+        identity = match coordinator.call(END_TXN, end).await {
             (Response::EndTxn(it), ErrorCode::None) => (it.producer_id, it.producer_epoch),
             (_, code) => panic!("{id} cannot commit: {code:?}"),
         };
-        done();
+        stop_timer();
         sleep(Duration::from_millis(300)).await;
     }
 }
 
 async fn write(
-    setting: &ClientContext,
+    context: &ClientContext,
     partition: i32,
     id: &str,
     stamp: ProducerStamp,
     name: TransactionName,
 ) -> Option<ErrorCode> {
-    let (mut link, _) = setting.client.leader(setting.topic, partition).await?;
+    let (mut link, _) = context.client.leader(context.topic, partition).await?;
     let records = std::iter::once(name.record(0));
-    let request = request(setting, partition, Some(id), Some(stamp), records);
+    let request = request(context, partition, Some(id), Some(stamp), records);
     Some(code_of(&link.call(PRODUCE, request).await?))
 }

@@ -12,7 +12,7 @@ const CREATE_TOPICS: i16 = 5;
 const DELETE_TOPICS: i16 = 6;
 
 /// The timeout for a cluster change.
-const CHANGE: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates a topic unless it exists, and retries until it does.
 pub(super) async fn create(
@@ -34,8 +34,10 @@ pub(super) async fn try_create(
     settings: &[(&str, &str)],
 ) -> Option<()> {
     let request = requests::create_topic(name, partitions, replicas, settings);
-    let mut link = client.any().await?;
-    let response = link.call_within(CREATE_TOPICS, request, CHANGE).await?;
+    let mut link = client.connect_to_any().await?;
+    let response = link
+        .call_within(CREATE_TOPICS, request, CHANGE_TIMEOUT)
+        .await?;
     let code = ErrorCode::from_i16(response.topics.first()?.error_code);
     matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
 }
@@ -50,8 +52,10 @@ pub(super) async fn try_delete(client: &Client, name: &str) -> Option<()> {
         timeout_ms: 5_000,
         ..DeleteTopicsRequest::default()
     };
-    let mut link = client.any().await?;
-    let response = link.call_within(DELETE_TOPICS, request, CHANGE).await?;
+    let mut link = client.connect_to_any().await?;
+    let response = link
+        .call_within(DELETE_TOPICS, request, CHANGE_TIMEOUT)
+        .await?;
     let code = ErrorCode::from_i16(response.responses.first()?.error_code);
     matches!(code, ErrorCode::None | ErrorCode::UnknownTopicOrPartition).then_some(())
 }

@@ -21,7 +21,7 @@ pub(super) const FIRST_PRODUCER: u32 = 100;
 
 /// The maximum number of records per transaction, so that a record's number identifies its
 /// transaction.
-const RECORDS: u64 = 1_000;
+const MAX_RECORDS: u64 = 1_000;
 
 /// A transaction's identity: its producer and its number in that producer's sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,19 +32,19 @@ pub(super) struct TransactionName {
 
 impl TransactionName {
     /// Returns a record's transaction, or `None` if the record is not transactional.
-    fn from_record(sent: RecordId) -> Option<Self> {
-        (sent.producer >= FIRST_PRODUCER).then_some(Self {
-            producer: sent.producer,
-            number: sent.number / RECORDS,
+    fn from_record(id: RecordId) -> Option<Self> {
+        (id.producer >= FIRST_PRODUCER).then_some(Self {
+            producer: id.producer,
+            number: id.number / MAX_RECORDS,
         })
     }
 
     /// Returns the transaction's record with index `at`.
     pub(super) fn record(self, at: u64) -> RecordId {
-        assert!(at < RECORDS, "transactions are short");
+        assert!(at < MAX_RECORDS, "transactions are short");
         RecordId {
             producer: self.producer,
-            number: self.number * RECORDS + at,
+            number: self.number * MAX_RECORDS + at,
         }
     }
 }
@@ -102,14 +102,14 @@ impl Transactions {
     }
 
     /// Records that a record was acknowledged.
-    pub(super) fn record_ack(&self, name: TransactionName, partition: i32, sent: RecordId) {
+    pub(super) fn record_ack(&self, name: TransactionName, partition: i32, id: RecordId) {
         self.with_transaction(name, |transaction| {
-            transaction.records.insert((partition, sent))
+            transaction.records.insert((partition, id))
         });
     }
 
     /// Records that the transaction commits its number as its group's offset.
-    pub(super) fn has_offset(&self, name: TransactionName) {
+    pub(super) fn record_offset_commit(&self, name: TransactionName) {
         self.with_transaction(name, |transaction| transaction.has_offset = true);
     }
 
@@ -121,7 +121,7 @@ impl Transactions {
     }
 
     /// Records the outcome that was reported to the producer.
-    pub(super) fn ended(&self, name: TransactionName, is_committed: bool) {
+    pub(super) fn record_outcome(&self, name: TransactionName, is_committed: bool) {
         self.with_transaction(name, |transaction| {
             transaction.outcome = match is_committed {
                 true => TransactionOutcome::Committed,
@@ -174,21 +174,21 @@ impl Transactions {
     }
 
     /// Checks and records the contents of a consumer's Fetch response.
-    pub(super) fn take(
+    pub(super) fn check_fetch(
         &self,
         partition: i32,
-        view: IsolationLevel,
+        isolation_level: IsolationLevel,
         high_watermark: u64,
         fetched: &Fetched,
     ) -> Result<(), Violation> {
         let mut partitions = self.partitions.borrow_mut();
         let state = partitions.entry(partition).or_default();
-        if view == IsolationLevel::All {
+        if isolation_level == IsolationLevel::Uncommitted {
             state.markers.extend(fetched.markers.iter().copied());
             return Ok(());
         }
         for record in &fetched.records {
-            if let Some(name) = TransactionName::from_record(record.sent) {
+            if let Some(name) = TransactionName::from_record(record.id) {
                 let outcome = self.with_transaction(name, |state| state.outcome);
                 ensure!(
                     matches!(
@@ -269,24 +269,24 @@ impl Transactions {
         for (partition, state) in &*partitions {
             state.check_markers(*partition)?;
             for (record, _) in state.committed.values() {
-                if let Some(name) = TransactionName::from_record(record.sent) {
+                if let Some(name) = TransactionName::from_record(record.id) {
                     let is_new = seen
                         .entry(name)
                         .or_default()
-                        .insert((*partition, record.sent));
+                        .insert((*partition, record.id));
                     ensure!(is_new, "partition {partition}: {record:?} is duplicated");
                 }
             }
         }
         for (name, state) in &*self.by_name.borrow() {
             let seen = seen.remove(name).unwrap_or_default();
-            let is_right = match state.outcome {
+            let is_consistent = match state.outcome {
                 TransactionOutcome::Open | TransactionOutcome::Aborted => seen.is_empty(),
                 TransactionOutcome::CommitRequested => seen.is_empty() || seen == state.records,
                 TransactionOutcome::Committed => seen == state.records,
             };
             ensure!(
-                is_right,
+                is_consistent,
                 "{name:?} is {:?} and has {:?}; read_committed consumers received {seen:?}",
                 state.outcome,
                 state.records
@@ -313,7 +313,7 @@ impl Partition {
     /// marker.
     fn check_markers(&self, partition: i32) -> Result<(), Violation> {
         for (offset, (record, high_watermark)) in &self.committed {
-            if TransactionName::from_record(record.sent).is_none() {
+            if TransactionName::from_record(record.id).is_none() {
                 continue;
             }
             let mut later_markers = self.markers.range(offset..);

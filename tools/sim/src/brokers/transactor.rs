@@ -16,11 +16,11 @@ use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequen
 use millrace_runtime::{elapsed, now, random, sleep};
 
 use super::client::CoordinatorType;
+use super::context::{ClientContext, TOPIC};
 use super::coordinator::Coordinator;
 use super::producer::request;
 use super::requests;
 use super::sending::{Batch, PendingBatches, SendParams};
-use super::setting::{ClientContext, TOPIC};
 use super::transactions::TransactionName;
 use crate::trace::Violation;
 
@@ -32,13 +32,13 @@ const OFFSET_FETCH: i16 = 7;
 
 /// The minimum transaction timeout, and the maximum random addition to it.
 const MIN_TIMEOUT: Duration = Duration::from_millis(2_500);
-const LONGER_MS: u64 = 2_000;
+const MAX_EXTRA_TIMEOUT_MS: u64 = 2_000;
 
 /// The longest pause within a transaction that is meant to commit in time.
 const PAUSE_MS: u64 = 1_000;
 
 /// The maximum skew between wall clocks. A new coordinator measures timeouts with its own clock.
-const CLOCKS: Duration = Duration::from_millis(1_500);
+const MAX_CLOCK_SKEW: Duration = Duration::from_millis(1_500);
 
 /// The transaction protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,21 +50,21 @@ pub(super) enum Flow {
 }
 
 impl Flow {
-    fn produce(self) -> i16 {
+    fn produce_version(self) -> i16 {
         match self {
             Self::Tv1 => 11,
             Self::Tv2 => 12,
         }
     }
 
-    fn commit_offset(self) -> i16 {
+    fn offset_commit_version(self) -> i16 {
         match self {
             Self::Tv1 => 3,
             Self::Tv2 => 5,
         }
     }
 
-    fn end(self) -> i16 {
+    fn end_txn_version(self) -> i16 {
         match self {
             Self::Tv1 => 4,
             Self::Tv2 => 5,
@@ -78,11 +78,11 @@ enum Plan {
     Commit,
     Abort,
     /// Commit too late.
-    Linger,
+    CommitLate,
     /// Crash while batches are in flight.
-    Die,
+    Crash,
     /// Crash right after requesting the commit.
-    CommitAndDie,
+    CommitAndCrash,
 }
 
 impl Plan {
@@ -90,9 +90,9 @@ impl Plan {
         match random() % 16 {
             0..=9 => Self::Commit,
             10..=11 => Self::Abort,
-            12 => Self::Linger,
-            13..=14 => Self::Die,
-            _ => Self::CommitAndDie,
+            12 => Self::CommitLate,
+            13..=14 => Self::Crash,
+            _ => Self::CommitAndCrash,
         }
     }
 }
@@ -102,7 +102,7 @@ impl Plan {
 enum NextStep {
     Continue,
     /// The producer reinitializes its transactional id, fencing its previous instance.
-    Reinitializes,
+    Reinitialize,
 }
 
 /// A producer id with its epoch.
@@ -114,7 +114,7 @@ struct Identity {
 
 /// A transactional producer that reports its transactions to the checker.
 pub(super) struct Transactor {
-    setting: ClientContext,
+    context: ClientContext,
     partitions: i32,
     number: u32,
     flow: Flow,
@@ -132,9 +132,9 @@ pub(super) struct Transactor {
 }
 
 impl Transactor {
-    pub(super) fn new(setting: &ClientContext, partitions: i32, number: u32, flow: Flow) -> Self {
+    pub(super) fn new(context: &ClientContext, partitions: i32, number: u32, flow: Flow) -> Self {
         let id = format!("copier-{number}");
-        let client = &setting.client;
+        let client = &context.client;
         Self {
             partitions,
             number,
@@ -147,27 +147,27 @@ impl Transactor {
             next: 0,
             zombie: None,
             id,
-            setting: setting.clone(),
+            context: context.clone(),
         }
     }
 
     /// Runs transactions until the quiet phase. The coordinator aborts any that is left open.
     pub(super) async fn run(mut self) {
-        while !self.setting.is_quiet.get() {
+        while !self.context.is_quiet.get() {
             let sequence = self.sequences.get(&0).copied().unwrap_or(0);
             let before = (self.identity, sequence);
-            self.timeout = MIN_TIMEOUT + Duration::from_millis(random() % LONGER_MS);
+            self.timeout = MIN_TIMEOUT + Duration::from_millis(random() % MAX_EXTRA_TIMEOUT_MS);
             self.init_producer_id(Identity { id: -1, epoch: -1 }).await;
             self.check_stable_offset().await;
             self.zombie = Some(before).filter(|(before, _)| before.id >= 0);
             if random().is_multiple_of(8) {
                 self.act_as_zombie().await;
             }
-            while !self.setting.is_quiet.get() && self.transact().await == NextStep::Continue {
+            while !self.context.is_quiet.get() && self.transact().await == NextStep::Continue {
                 sleep(Duration::from_millis(random() % 20)).await;
             }
-            self.coordinator.forget();
-            self.group.forget();
+            self.coordinator.disconnect();
+            self.group.disconnect();
         }
         self.check_stable_offset().await;
     }
@@ -175,7 +175,7 @@ impl Transactor {
     fn report_violation(&self, message: &str) {
         let (number, flow) = (self.number, self.flow);
         let message = format!("producer {number} in the flow {flow:?} {message}");
-        self.setting.note(Err(Violation(message)));
+        self.context.note(Err(Violation(message)));
     }
 
     /// Initializes the transactional id, either as a new instance or as the producer `before`.
@@ -201,8 +201,8 @@ impl Transactor {
             epoch,
             "a producer received an epoch"
         );
-        self.setting
-            .note(self.setting.transactions.check_identity(id, epoch));
+        self.context
+            .note(self.context.transactions.check_identity(id, epoch));
         self.identity = Identity { id, epoch };
         self.sequences.clear();
     }
@@ -212,8 +212,8 @@ impl Transactor {
         let name = self.next_name();
         tracing::debug!(?name, ?plan, flow = ?self.flow, "a transaction begins");
         let written = self.write(name, plan).await;
-        if plan == Plan::Die {
-            return NextStep::Reinitializes;
+        if plan == Plan::Crash {
+            return NextStep::Reinitialize;
         }
         if let Err(code) = written {
             self.check_expected(code, elapsed(started_at));
@@ -222,22 +222,24 @@ impl Transactor {
         if random().is_multiple_of(4) {
             self.act_as_zombie().await;
         }
-        self.linger(plan).await;
-        if plan == Plan::CommitAndDie {
-            self.setting.transactions.record_commit_request(name);
+        self.pause_mid_transaction(plan).await;
+        if plan == Plan::CommitAndCrash {
+            self.context.transactions.record_commit_request(name);
             let request = self.end_request(self.identity, true);
             let coordinator = self.coordinator.broker();
-            self.coordinator.send_only(self.flow.end(), request).await;
+            self.coordinator
+                .send_only(self.flow.end_txn_version(), request)
+                .await;
             self.inject_fault(coordinator).await;
-            return NextStep::Reinitializes;
+            return NextStep::Reinitialize;
         }
         self.end(name, plan != Plan::Abort, started_at).await
     }
 
     /// Pauses in the middle of a transaction, until after its timeout if that is the plan.
-    async fn linger(&self, plan: Plan) {
-        if plan == Plan::Linger && random().is_multiple_of(2) {
-            sleep(self.timeout + Duration::from_millis(random() % LONGER_MS)).await;
+    async fn pause_mid_transaction(&self, plan: Plan) {
+        if plan == Plan::CommitLate && random().is_multiple_of(2) {
+            sleep(self.timeout + Duration::from_millis(random() % MAX_EXTRA_TIMEOUT_MS)).await;
         } else if random().is_multiple_of(8) {
             sleep(Duration::from_millis(random() % PAUSE_MS)).await;
         }
@@ -248,7 +250,7 @@ impl Transactor {
     async fn inject_fault(&self, broker: Option<SocketAddr>) {
         if random().is_multiple_of(16) {
             sleep(Duration::from_micros(random() % 3_000)).await;
-            self.setting.fault_target.set(broker);
+            self.context.fault_target.set(broker);
         }
     }
 
@@ -264,7 +266,7 @@ impl Transactor {
     /// Checks that a fatal error is explained by the transaction's timeout, because no other
     /// producer uses the id.
     fn check_expected(&self, code: ErrorCode, age: Duration) {
-        if age + CLOCKS < self.timeout {
+        if age + MAX_CLOCK_SKEW < self.timeout {
             let timeout = self.timeout;
             self.report_violation(&format!(
                 "got {code:?} after {age:?} of a transaction with a timeout of {timeout:?}"
@@ -284,21 +286,26 @@ impl Transactor {
 
     async fn end(&mut self, name: TransactionName, commits: bool, started_at: Instant) -> NextStep {
         if commits {
-            self.setting.transactions.record_commit_request(name);
+            self.context.transactions.record_commit_request(name);
         }
         let request = self.end_request(self.identity, commits);
-        let (response, code) = self.coordinator.call(self.flow.end(), request).await;
+        let (response, code) = self
+            .coordinator
+            .call(self.flow.end_txn_version(), request)
+            .await;
         tracing::debug!(?name, commits, ?code, "a transaction ends");
         let Response::EndTxn(ended) = response else {
             panic!("expected an EndTxn response, got {response:?}");
         };
         self.inject_fault(self.coordinator.broker()).await;
         let is_done = code == ErrorCode::None;
-        self.setting.transactions.ended(name, is_done && commits);
+        self.context
+            .transactions
+            .record_outcome(name, is_done && commits);
         if !is_done {
             // The transaction may have timed out while the coordinator was unreachable.
             self.check_expected(code, elapsed(started_at));
-            return NextStep::Reinitializes;
+            return NextStep::Reinitialize;
         }
         if self.flow == Flow::Tv2 {
             self.adopt_identity(ended.producer_id, ended.producer_epoch);
@@ -328,10 +335,10 @@ impl Transactor {
                 self.commit_offset(name).await?;
             }
             if round > 0 {
-                self.linger(plan).await;
+                self.pause_mid_transaction(plan).await;
             }
             self.produce(name, plan, &mut record).await?;
-            if plan == Plan::Die {
+            if plan == Plan::Crash {
                 return Ok(());
             }
         }
@@ -368,21 +375,24 @@ impl Transactor {
             });
             pending.push(PendingBatches::new(partition, batches.collect()));
         }
-        let terms = SendParams {
+        let params = SendParams {
             transactional_id: &self.id,
             stamp: self.identity.stamp(),
-            version: self.flow.produce(),
+            version: self.flow.produce_version(),
         };
-        while pending.iter().any(|sending| !sending.batches.is_empty()) {
-            for sending in &mut pending {
-                sending.send(&self.setting, &terms).await;
+        while pending
+            .iter()
+            .any(|unacknowledged| !unacknowledged.batches.is_empty())
+        {
+            for unacknowledged in &mut pending {
+                unacknowledged.send(&self.context, &params).await;
             }
-            if plan == Plan::Die {
+            if plan == Plan::Crash {
                 return Ok(());
             }
-            for sending in &mut pending {
-                sending
-                    .receive_responses(&self.setting, name, terms.version)
+            for unacknowledged in &mut pending {
+                unacknowledged
+                    .receive_responses(&self.context, name, params.version)
                     .await?;
             }
         }
@@ -400,7 +410,7 @@ impl Transactor {
             }],
             ..Default::default()
         };
-        done(self.coordinator.call(ADD_PARTITIONS, request).await)
+        into_result(self.coordinator.call(ADD_PARTITIONS, request).await)
     }
 
     /// Commits the transaction's number as the group's offset, within the transaction.
@@ -413,9 +423,9 @@ impl Transactor {
                 producer_epoch: epoch,
                 group_id: self.id.clone(),
             };
-            done(self.coordinator.call(ADD_OFFSETS, request).await)?;
+            into_result(self.coordinator.call(ADD_OFFSETS, request).await)?;
         }
-        self.setting.transactions.has_offset(name);
+        self.context.transactions.record_offset_commit(name);
         let request = TxnOffsetCommitRequest {
             transactional_id: self.id.clone(),
             group_id: self.id.clone(),
@@ -431,7 +441,11 @@ impl Transactor {
             }],
             ..TxnOffsetCommitRequest::default()
         };
-        done(self.group.call(self.flow.commit_offset(), request).await)?;
+        into_result(
+            self.group
+                .call(self.flow.offset_commit_version(), request)
+                .await,
+        )?;
         self.inject_fault(self.group.broker()).await;
         if random().is_multiple_of(8) {
             self.commit_outside_transaction().await;
@@ -445,10 +459,10 @@ impl Transactor {
         let name = self.next_name();
         let offset = i64::try_from(name.number).expect("the count is small");
         let request = requests::offset_commit(&self.id, TOPIC, [0], offset);
-        self.setting.transactions.has_offset(name);
-        self.setting.transactions.record_commit_request(name);
-        match done(self.group.call(OFFSET_COMMIT, request).await) {
-            Ok(()) => self.setting.transactions.ended(name, true),
+        self.context.transactions.record_offset_commit(name);
+        self.context.transactions.record_commit_request(name);
+        match into_result(self.group.call(OFFSET_COMMIT, request).await) {
+            Ok(()) => self.context.transactions.record_outcome(name, true),
             Err(code) => self.report_violation(&format!("cannot commit an offset: {code:?}")),
         }
     }
@@ -464,10 +478,10 @@ impl Transactor {
                 let offset = found.topics[0].partitions[0].committed_offset;
                 tracing::debug!(number = self.number, offset, "fetched a group's offset");
                 let fits = self
-                    .setting
+                    .context
                     .transactions
                     .check_fetched_offset(self.number, offset);
-                self.setting.note(fits);
+                self.context.note(fits);
             }
             (_, code) => self.report_violation(&format!("cannot fetch its offset: {code:?}")),
         }
@@ -479,12 +493,15 @@ impl Transactor {
             return;
         };
         let commit = self.end_request(before, true);
-        let (_, code) = self.coordinator.call(self.flow.end(), commit).await;
+        let (_, code) = self
+            .coordinator
+            .call(self.flow.end_txn_version(), commit)
+            .await;
         if code == ErrorCode::None {
             self.report_violation("commits although another producer has taken its id");
         }
         let name = self.next_name();
-        let Some((mut link, _)) = self.setting.client.leader(TOPIC, 0).await else {
+        let Some((mut link, _)) = self.context.client.leader(TOPIC, 0).await else {
             return;
         };
         let stamp = ProducerStamp {
@@ -493,14 +510,14 @@ impl Transactor {
         };
         let records = std::iter::once(name.record(0));
         let request = request(
-            &self.setting,
+            &self.context,
             0,
             Some(self.id.as_str()),
             Some(stamp),
             records,
         );
         if let Some(Response::Produce(response)) = link
-            .exchange(self.flow.produce(), &request.into(), CLOCKS)
+            .exchange(self.flow.produce_version(), &request.into(), MAX_CLOCK_SKEW)
             .await
             && response.responses[0].partition_responses[0].error_code == 0
         {
@@ -519,7 +536,7 @@ impl Identity {
     }
 }
 
-fn done((_, code): (Response, ErrorCode)) -> Result<(), ErrorCode> {
+fn into_result((_, code): (Response, ErrorCode)) -> Result<(), ErrorCode> {
     match code {
         ErrorCode::None => Ok(()),
         code => Err(code),

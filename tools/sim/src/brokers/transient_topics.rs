@@ -12,11 +12,11 @@ use millrace_model::{BatchBuilder, BatchSpec, ErrorCode};
 use millrace_runtime::{random, sleep};
 use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, StreamKind};
 
-use super::client::{NoResponse, PRODUCE, UNANSWERED, pause, retry, with_timeout};
+use super::client::{MAX_RESPONSE_TIME, NoResponse, PRODUCE, pause, retry, with_timeout};
+use super::context::ClientContext;
 use super::machine::Machine;
 use super::native::{Leader, OpenStream, READ_LEN};
 use super::requests;
-use super::setting::ClientContext;
 use super::topics::{code_of, produce_filler, try_create, try_delete};
 use crate::trace::{Violation, ensure};
 
@@ -28,13 +28,13 @@ const WRITER: &str = "a producer to a deleted topic";
 
 /// Repeatedly creates a topic and deletes it while writing to it over either protocol, until the
 /// quiet phase.
-pub(super) async fn create_and_delete(setting: ClientContext) {
-    let client = &setting.client;
+pub(super) async fn create_and_delete(context: ClientContext) {
+    let client = &context.client;
     for number in 0.. {
         let name = format!("passing-{number}");
         let settings = [("min.insync.replicas", "2")];
         while try_create(client, &name, 1, 3, &settings).await.is_none() {
-            if setting.is_quiet.get() {
+            if context.is_quiet.get() {
                 return;
             }
             pause().await;
@@ -43,8 +43,8 @@ pub(super) async fn create_and_delete(setting: ClientContext) {
         pause().await;
         let writing = async {
             match random().is_multiple_of(2) {
-                true => write(&setting, &name).await,
-                false => write_natively(&setting, &name).await,
+                true => write(&context, &name).await,
+                false => write_natively(&context, &name).await,
             }
         };
         let deleting = async {
@@ -52,7 +52,7 @@ pub(super) async fn create_and_delete(setting: ClientContext) {
             retry(async || try_delete(client, &name).await).await;
         };
         zip(writing, deleting).await;
-        if setting.is_quiet.get() {
+        if context.is_quiet.get() {
             return;
         }
         sleep(Duration::from_millis(random() % 600)).await;
@@ -64,17 +64,19 @@ pub(super) async fn create_and_delete(setting: ClientContext) {
 const MAX_BATCHES: usize = 200;
 
 /// Keeps several batches in flight until one is rejected.
-async fn write(setting: &ClientContext, name: &str) -> Option<()> {
-    let (mut link, _) = setting.client.leader(name, 0).await?;
+async fn write(context: &ClientContext, name: &str) -> Option<()> {
+    let (mut link, _) = context.client.leader(name, 0).await?;
     let request = produce_filler(name, 0, 1).into();
     for sent in 1..=MAX_BATCHES {
         link.send(PRODUCE, &request).await?;
         if sent < MAX_IN_FLIGHT {
             continue;
         }
-        let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
+        let response = link
+            .receive::<ProduceRequest>(PRODUCE, MAX_RESPONSE_TIME)
+            .await;
         let response = response
-            .map_err(|reason| setting.on_timeout(reason, WRITER))
+            .map_err(|reason| context.on_timeout(reason, WRITER))
             .ok()?;
         (code_of(&response) == ErrorCode::None).then_some(())?;
     }
@@ -82,8 +84,8 @@ async fn write(setting: &ClientContext, name: &str) -> Option<()> {
 }
 
 /// Like `write`, on a native stream, where no request timeout can mask a missing response.
-async fn write_natively(setting: &ClientContext, name: &str) -> Option<()> {
-    let Leader { link, log, .. } = setting.client.native_leader(name, 0).await?;
+async fn write_natively(context: &ClientContext, name: &str) -> Option<()> {
+    let Leader { link, log, .. } = context.client.native_leader(name, 0).await?;
     let acks = Acks::All;
     let open = ProduceOpen { log, acks };
     let opened = link.open::<ProduceOpened>(StreamKind::Produce, &open);
@@ -105,8 +107,8 @@ async fn write_natively(setting: &ClientContext, name: &str) -> Option<()> {
             return Some(());
         }
         let read = async { Some(recv.read(READ_LEN).await) };
-        let Some(read) = with_timeout(UNANSWERED, read).await else {
-            setting.on_timeout(NoResponse::TimedOut, WRITER);
+        let Some(read) = with_timeout(MAX_RESPONSE_TIME, read).await else {
+            context.on_timeout(NoResponse::TimedOut, WRITER);
             return None;
         };
         acks.push(read.ok()??);

@@ -9,8 +9,8 @@ use millrace_kafka::{
 use millrace_runtime::{random, sleep};
 
 use super::client::{Link, RESPONSE_TIMEOUT};
+use super::context::ClientContext;
 use super::requests;
-use super::setting::ClientContext;
 
 const LIST_OFFSETS: i16 = 6;
 const OFFSET_FOR_LEADER_EPOCH: i16 = 3;
@@ -26,7 +26,7 @@ pub(super) const EARLIEST: i64 = -2;
 
 /// A client that polls one partition's end offset and reports it to the ledger.
 pub(super) struct Watcher {
-    pub(super) setting: ClientContext,
+    pub(super) context: ClientContext,
     pub(super) partition: i32,
 }
 
@@ -44,18 +44,18 @@ impl Watcher {
     }
 
     async fn pause(&self) {
-        let max_ms = if self.setting.is_quiet.get() { 400 } else { 40 };
+        let max_ms = if self.context.is_quiet.get() { 400 } else { 40 };
         sleep(Duration::from_millis(random() % max_ms)).await;
     }
 
     /// Finds the leader and pipelines two requests: for the start of its epoch and for the
     /// partition's end offset.
     async fn connect_to_leader(&self) -> Option<(Link, i32)> {
-        let Self { setting, partition } = self;
-        let (mut link, epoch) = setting.client.leader(setting.topic, *partition).await?;
-        setting.ledger.record_leader_epoch(*partition, epoch);
+        let Self { context, partition } = self;
+        let (mut link, epoch) = context.client.leader(context.topic, *partition).await?;
+        context.ledger.record_leader_epoch(*partition, epoch);
         let start = self.start_of(epoch).into();
-        let end = requests::list_offsets(setting.topic, [*partition], epoch, LATEST).into();
+        let end = requests::list_offsets(context.topic, [*partition], epoch, LATEST).into();
         link.send(OFFSET_FOR_LEADER_EPOCH, &start).await?;
         link.send(LIST_OFFSETS, &end).await?;
         let start = link
@@ -67,7 +67,9 @@ impl Watcher {
         self.check_end(epoch, end);
         let start = start.topics.first()?.partitions.first()?;
         if let (0, Ok(start)) = (start.error_code, u64::try_from(start.end_offset)) {
-            setting.ledger.begins(*partition, epoch, start, end);
+            context
+                .ledger
+                .check_epoch_start(*partition, epoch, start, end);
         }
         Some((link, epoch))
     }
@@ -75,7 +77,7 @@ impl Watcher {
     async fn watch(&self, mut link: Link, epoch: i32) -> Option<()> {
         for _ in 0..QUERIES {
             self.pause().await;
-            let topic = self.setting.topic;
+            let topic = self.context.topic;
             let end = offset_at(&mut link, topic, self.partition, epoch, LATEST).await?;
             self.check_end(epoch, end);
         }
@@ -83,8 +85,10 @@ impl Watcher {
     }
 
     fn check_end(&self, epoch: i32, end: u64) {
-        self.setting.ledger.ends(self.partition, epoch, end);
-        self.setting
+        self.context
+            .ledger
+            .check_end_offset(self.partition, epoch, end);
+        self.context
             .ledger
             .check_end_monotonic(self.partition, epoch, end);
     }
@@ -94,7 +98,7 @@ impl Watcher {
         OffsetForLeaderEpochRequest {
             replica_id: -1,
             topics: vec![OffsetForLeaderTopic {
-                topic: self.setting.topic.to_owned(),
+                topic: self.context.topic.to_owned(),
                 partitions: vec![OffsetForLeaderPartition {
                     partition: self.partition,
                     current_leader_epoch: epoch,

@@ -37,7 +37,7 @@ pub(super) struct LogUnderTest {
     pub(super) epoch: LeaderEpoch,
     pub(super) tasks: LocalTasks,
     /// Whether a truncation is in progress.
-    pub(super) closed: Rc<Cell<bool>>,
+    pub(super) is_truncating: Rc<Cell<bool>>,
 }
 
 impl LogUnderTest {
@@ -45,7 +45,7 @@ impl LogUnderTest {
     pub(super) async fn produce(self, batches: u64) -> Result<(), Violation> {
         for _ in 0..batches {
             self.world.pause().await;
-            if !self.closed.get() {
+            if !self.is_truncating.get() {
                 self.append()?;
             }
         }
@@ -101,7 +101,7 @@ impl LogUnderTest {
             records: records::read(batch_of(&frame), base)?,
             sequence,
         };
-        self.ledger.borrow_mut().accepted(base, batch)?;
+        self.ledger.borrow_mut().record_append(base, batch)?;
         trace!(self.world, "appended {base} to {next}");
         let log = self.log.clone();
         self.tasks.spawn(async move { log.write_pending().await });
@@ -162,8 +162,8 @@ impl LogUnderTest {
     /// changed in the meantime.
     async fn read_once(&self, from: u64) -> Result<Option<u64>, Violation> {
         self.observe()?;
-        let (end, cuts) = (self.log.readable_end(), self.ledger.borrow().truncations());
-        if from >= end.0 || self.closed.get() {
+        let (end, truncations) = (self.log.readable_end(), self.ledger.borrow().truncations());
+        if from >= end.0 || self.is_truncating.get() {
             return Ok(None);
         }
         let max_bytes = self.world.random_below(30_000) as usize;
@@ -176,7 +176,7 @@ impl LogUnderTest {
             }
         };
         self.observe()?;
-        if self.closed.get() || self.ledger.borrow().truncations() != cuts {
+        if self.is_truncating.get() || self.ledger.borrow().truncations() != truncations {
             return Ok(None);
         }
         let runs = match read {
@@ -224,7 +224,7 @@ impl LogUnderTest {
 
     async fn run_pass(&self, memory: usize) -> Result<(), Violation> {
         self.observe()?;
-        if self.closed.get() {
+        if self.is_truncating.get() {
             return Ok(());
         }
         let now = self.world.now();
@@ -241,9 +241,9 @@ impl LogUnderTest {
             *compact_below
         };
         self.log.compact_below(Offset(compact_below));
-        let done = self.log.compact(now, memory).await;
-        trace!(self.world, "compacted below {compact_below}: {done:?}");
-        match done {
+        let result = self.log.compact(now, memory).await;
+        trace!(self.world, "compacted below {compact_below}: {result:?}");
+        match result {
             Ok(_) => Ok(()),
             Err(error) => self.check_expected(&error),
         }
@@ -256,11 +256,11 @@ impl LogUnderTest {
             self.world.pause().await;
             match self.world.random_below(4) {
                 0 => self.truncate().await?,
-                1 => self.changed(self.log.flush().await)?,
+                1 => self.check_change(self.log.flush().await)?,
                 _ => {
                     clock.set(clock.get() + self.world.random_below(200) as i64);
-                    let done = self.log.maintain(self.world.now()).await;
-                    trace!(self.world, "maintains: {done:?}");
+                    let result = self.log.maintain(self.world.now()).await;
+                    trace!(self.world, "maintains: {result:?}");
                 }
             }
         }
@@ -270,7 +270,7 @@ impl LogUnderTest {
     /// Truncates some or all of the records that compaction was not allowed to use.
     async fn truncate(&self) -> Result<(), Violation> {
         self.observe()?;
-        if self.closed.replace(true) {
+        if self.is_truncating.replace(true) {
             return Ok(());
         }
         let to = {
@@ -283,21 +283,21 @@ impl LogUnderTest {
         trace!(self.world, "truncates to {to}");
         let truncated = self.log.truncate(Offset(to)).await;
         if truncated.is_ok() {
-            self.ledger.borrow_mut().truncated(to);
+            self.ledger.borrow_mut().finish_truncate(to);
             let end = self.log.accepted_end().0;
             ensure!(end == to, "truncated to {to}, ends at {end}");
         }
         // A failed truncation may still have taken effect. The log is then latched, and all actors
         // stop.
-        self.closed.set(truncated.is_err());
-        self.changed(truncated)
+        self.is_truncating.set(truncated.is_err());
+        self.check_change(truncated)
     }
 
     /// Determines which of the uncertain batches survived. Returns `false` if a disk error prevents
     /// it.
     pub(super) async fn check_reopened(&self) -> Result<bool, Violation> {
         let end = self.log.accepted_end();
-        let mut at = self.ledger.borrow_mut().reopened(end.0)?;
+        let mut at = self.ledger.borrow_mut().check_reopened(end.0)?;
         while at < end.0 {
             let runs = match self.log.read(Offset(at), 1, end).await {
                 Ok(runs) => runs,
@@ -309,7 +309,7 @@ impl LogUnderTest {
                 .ok_or_else(|| Violation(format!("nothing is at {at}")))?;
             at = self.ledger.borrow_mut().adopt(run.as_bytes())?;
         }
-        self.ledger.borrow_mut().adopted()?;
+        self.ledger.borrow_mut().check_adopted()?;
         self.read_all().await?;
         Ok(true)
     }
@@ -328,14 +328,14 @@ impl LogUnderTest {
                 self.world.pause().await;
             }
         }
-        self.changed(self.log.flush().await)?;
+        self.check_change(self.log.flush().await)?;
         self.run_pass(1 << 20).await?;
         self.read_all().await
     }
 
     /// Checks the log's positions against the ledger.
     fn observe(&self) -> Result<(), Violation> {
-        if self.closed.get() {
+        if self.is_truncating.get() {
             return Ok(());
         }
         let may_drop = self.allowed.errors || self.allowed.full;
@@ -348,7 +348,7 @@ impl LogUnderTest {
             .check_positions(durable, accepted, may_drop)
     }
 
-    fn changed(&self, result: Result<(), ChangeError>) -> Result<(), Violation> {
+    fn check_change(&self, result: Result<(), ChangeError>) -> Result<(), Violation> {
         match result {
             Err(ChangeError::Disk(error)) => self.check_expected(&error),
             Err(ChangeError::Latched(latch)) => {

@@ -96,7 +96,7 @@ impl Ledger {
     }
 
     /// Records that the log accepted a batch at `base`.
-    pub(super) fn accepted(&mut self, base: u64, batch: Batch) -> Result<(), Violation> {
+    pub(super) fn record_append(&mut self, base: u64, batch: Batch) -> Result<(), Violation> {
         ensure!(
             base == self.end(),
             "a batch was appended at {base}, but the log ends at {}",
@@ -149,7 +149,7 @@ impl Ledger {
         self.truncating = Some(to);
     }
 
-    pub(super) fn truncated(&mut self, to: u64) {
+    pub(super) fn finish_truncate(&mut self, to: u64) {
         self.truncating = None;
         self.batches.split_off(&to);
         self.rolled_back.clear();
@@ -159,7 +159,7 @@ impl Ledger {
 
     /// Checks a reopened log that ends at `end`. Returns the offset from which its content is
     /// uncertain; pass those frames to [`Ledger::adopt`].
-    pub(super) fn reopened(&mut self, end: u64) -> Result<u64, Violation> {
+    pub(super) fn check_reopened(&mut self, end: u64) -> Result<u64, Violation> {
         let min = self
             .truncating
             .take()
@@ -170,10 +170,11 @@ impl Ledger {
             "lost durable data: ends at {end}, must reach {min}"
         );
         // The previous incarnation may have ended before it finished adopting.
-        let open = min.min(self.end());
-        self.rolled_back.extend(self.batches.split_off(&open));
+        let uncertain_from = min.min(self.end());
+        self.rolled_back
+            .extend(self.batches.split_off(&uncertain_from));
         self.guaranteed_end = end;
-        Ok(open)
+        Ok(uncertain_from)
     }
 
     /// Accepts a frame as the log's content if it matches one of the uncertain batches.
@@ -190,12 +191,12 @@ impl Ledger {
                 frame.base
             )));
         };
-        self.accepted(base, batch)?;
+        self.record_append(base, batch)?;
         Ok(frame.next)
     }
 
     /// Checks that all surviving batches were adopted.
-    pub(super) fn adopted(&mut self) -> Result<(), Violation> {
+    pub(super) fn check_adopted(&mut self) -> Result<(), Violation> {
         self.rolled_back.clear();
         ensure!(
             self.end() == self.guaranteed_end,
@@ -261,7 +262,7 @@ impl Ledger {
             );
             for record in batch.records.iter().filter(|record| record.offset >= from) {
                 if !actual.contains(record) {
-                    self.may_miss(record, now)?;
+                    self.check_removable(record, now)?;
                 }
             }
         }
@@ -275,7 +276,7 @@ impl Ledger {
 
     /// Checks that a record may be missing: a pass could have seen a newer record for its key, or
     /// it is a tombstone whose retention has elapsed since the first pass that could see it.
-    fn may_miss(&self, record: &Record, now: i64) -> Result<(), Violation> {
+    fn check_removable(&self, record: &Record, now: i64) -> Result<(), Violation> {
         let candidates = self.batches.range(..self.committed());
         let mut candidates = candidates.flat_map(|(_, batch)| &batch.records);
         if candidates.any(|newer| newer.offset > record.offset && newer.key == record.key) {
@@ -285,11 +286,11 @@ impl Ledger {
             .passes
             .iter()
             .filter(|pass| record.offset < pass.compact_below);
-        let is_over = candidates
+        let has_expired = candidates
             .next()
             .is_some_and(|pass| pass.delete_horizon <= now);
         ensure!(
-            record.value.is_none() && is_over,
+            record.value.is_none() && has_expired,
             "the newest record of its key is gone: {} of {:?}",
             record.offset,
             record.key.escape_ascii().to_string()

@@ -152,6 +152,6 @@ async fn open(
         settings,
         epoch: incarnation.epoch,
         tasks: incarnation.tasks.clone(),
-        closed: Rc::new(Cell::new(false)),
+        is_truncating: Rc::new(Cell::new(false)),
     }))
 }

@@ -29,12 +29,12 @@ pub(super) fn read(batch: &[u8], base: u64) -> Result<Vec<Record>, Violation> {
     ensure!(batch[22] & 7 == 0, "the batch at {base} is compressed");
     let mut bytes = Bytes(&batch[BATCH_HEADER..]);
     let records = (0..int(57)).map(|_| {
-        let _len = bytes.number()?;
+        let _len = bytes.varint()?;
         let _attributes = bytes.take(1)?;
-        let (timestamp, offset) = (first + bytes.number()?, base + bytes.number()? as u64);
+        let (timestamp, offset) = (first + bytes.varint()?, base + bytes.varint()? as u64);
         let key = bytes.nullable()?.unwrap_or_default();
         let value = bytes.nullable()?;
-        let headers = (0..bytes.number()?)
+        let headers = (0..bytes.varint()?)
             .map(|_| Some((bytes.nullable()??, bytes.nullable()?)))
             .collect::<Option<_>>()?;
         Some(Record {
@@ -62,7 +62,7 @@ impl Bytes<'_> {
     }
 
     /// Reads a zigzag varint.
-    fn number(&mut self) -> Option<i64> {
+    fn varint(&mut self) -> Option<i64> {
         let (mut value, mut shift) = (0_u64, 0);
         loop {
             let byte = self.take(1)?[0];
@@ -76,7 +76,7 @@ impl Bytes<'_> {
 
     /// Reads length-prefixed bytes. Returns `Some(None)` for a length of -1.
     fn nullable(&mut self) -> Option<Option<Vec<u8>>> {
-        match self.number()? {
+        match self.varint()? {
             -1 => Some(None),
             len => self.take(usize::try_from(len).ok()?).map(Some),
         }

@@ -13,8 +13,8 @@ fn two_directories_write_almost_twice_as_much_as_one() {
     assert!(two * 10 >= one * 18);
 }
 
-/// Checks a trial. `is_final` states whether the directory must go offline.
-fn assert_isolated(trial: Trial, is_final: bool) {
+/// Checks a trial. `goes_offline` states whether the directory must go offline.
+fn assert_isolated(trial: Trial, goes_offline: bool) {
     let [before, during, after] = trial.run();
     let healthy = 2 * before.iter().map(|it| it.longest_wait).max().unwrap();
     eprintln!(
@@ -24,7 +24,10 @@ fn assert_isolated(trial: Trial, is_final: bool) {
     for (partition, (during, after)) in during.iter().zip(&after).enumerate() {
         let context = format!("{trial:?}, partition {partition}: {during:?}, then {after:?}");
         let is_affected = AFFECTED.contains(&partition);
-        let (is_offline, has_moved) = (is_affected && is_final, is_affected && trial.brokers > 1);
+        let (is_offline, has_moved) = (
+            is_affected && goes_offline,
+            is_affected && trial.brokers > 1,
+        );
         let bound = match (is_affected, trial.floods) {
             (false, false) => healthy,
             (false, true) => Duration::from_secs(1),

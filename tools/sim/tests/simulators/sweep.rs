@@ -109,11 +109,11 @@ fn superlinear_costs(operation: Operation, shapes: impl IntoIterator<Item = Shap
             false => previous,
         };
         for cost in Cost::ALL {
-            let of = |it: &Measurement| per_unit(it)[cost as usize];
-            let (mut before, now) = (of(previous).max(of(journaled)), of(measured));
+            let cost_of = |it: &Measurement| per_unit(it)[cost as usize];
+            let (mut before, now) = (cost_of(previous).max(cost_of(journaled)), cost_of(measured));
             // Each metadata change wakes the other shards, so this cost begins at two shards.
             if (operation, cost, smaller.shards) == (Operation::Restart, Cost::CrossShardWake, 1) {
-                before = of(&measure(
+                before = cost_of(&measure(
                     operation,
                     Shape {
                         shards: 2,

@@ -50,7 +50,7 @@ impl Topic {
     }
 
     /// Causes enough passes for all tombstones to expire.
-    fn age(&mut self) {
+    fn expire_tombstones(&mut self) {
         for round in 0..4 {
             self.write(FILLER, Some(round));
             self.cluster.advance(3 * SECOND);
@@ -122,11 +122,11 @@ fn a_key_whose_tombstone_was_only_local_stays_deleted_after_a_failover() {
     topic.cluster.until_evicted(3, 2);
     topic.cluster.bucket().set_faults(outage());
     topic.write(1, None);
-    topic.age();
+    topic.expire_tombstones();
     topic.fail_over(2, 3);
     topic.cluster.bucket().set_faults(healthy());
     topic.check(3);
-    topic.age();
+    topic.expire_tombstones();
     assert_eq!([topic.check(2), topic.check(3)], [2, 2]);
 }
 
@@ -167,7 +167,7 @@ fn a_leader_that_compacted_before_tiering_replaces_the_objects_of_another() {
     topic.write(1, None);
     topic.cluster.crash(3);
     topic.cluster.configure(&[("cleanup.policy", "compact")]);
-    topic.age();
+    topic.expire_tombstones();
     assert_eq!(topic.check(2), 1);
 
     // Broker 3 uploads the value, but not its tombstone.
@@ -206,7 +206,7 @@ fn a_damaged_object_stops_compaction_but_not_uploads() {
         .bucket()
         .set_object(&key, Some("damaged".into()));
     topic.write(1, None);
-    topic.age();
+    topic.expire_tombstones();
     topic.cluster.until_evicted(2, topic.end);
     topic.cluster.bucket().set_object(&key, intact);
     assert_eq!(topic.check(2), 6);
@@ -233,7 +233,7 @@ fn the_table_survives_failovers_on_a_faulty_bucket() {
             topic.cluster.bucket().set_faults(healthy());
             topic.check(follower);
         }
-        topic.age();
+        topic.expire_tombstones();
         assert_eq!(
             [topic.check(2), topic.check(3)],
             [topic.table.len(); 2],

@@ -21,9 +21,9 @@ struct ColdCluster(Script);
 
 impl ColdCluster {
     /// Writes batches of one record to each partition, and waits for their eviction.
-    fn start(of_broker: &str, partitions: i32, batches: i64, len: usize) -> Self {
-        let of_broker = format!("auto.replica.rebalance.enable = false\n{of_broker}");
-        let cold = Self(Script::start_with(1, &[1], &[], &of_broker));
+    fn start(broker_settings: &str, partitions: i32, batches: i64, len: usize) -> Self {
+        let broker_settings = format!("auto.replica.rebalance.enable = false\n{broker_settings}");
+        let cold = Self(Script::start_with(1, &[1], &[], &broker_settings));
         let settings = [
             ("remote.storage.enable", "true"),
             ("retention.ms", "-1"),

@@ -14,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Returns the damaged version of an object.
 type Damage = fn(&[u8]) -> Option<Bytes>;
 
-const DAMAGES: [Damage; 3] = [flipped, cut, |_| None];
+const DAMAGES: [Damage; 3] = [flipped, truncated, |_| None];
 
 fn flipped(bytes: &[u8]) -> Option<Bytes> {
     let mut bytes = bytes.to_vec();
@@ -23,7 +23,7 @@ fn flipped(bytes: &[u8]) -> Option<Bytes> {
     Some(bytes.into())
 }
 
-fn cut(bytes: &[u8]) -> Option<Bytes> {
+fn truncated(bytes: &[u8]) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(bytes.get(..bytes.len() - 40)?))
 }
 
@@ -90,7 +90,7 @@ fn a_partly_evicted_object_is_repaired_from_both_tiers() {
     cluster.until_evicted(2, 10);
     assert_eq!(cluster.head().entries.len(), 1);
     assert_eq!(cluster.tiers(2).local_start.0, 10);
-    damage(&cluster, ".data", cut);
+    damage(&cluster, ".data", truncated);
     cluster.until_evicted(2, 20);
     assert_eq!(cluster.read(2, 0..20), Vec::from_iter(0..20));
 }

@@ -4,7 +4,7 @@ use super::row::{Family, int, list};
 
 pub(super) const FAMILIES: &[Family] = &[Family {
     help: "",
-    without_effect: None,
+    no_effect_reason: None,
     rows: &[
         int("interval.ms")
             .with_default("300000")

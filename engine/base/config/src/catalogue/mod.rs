@@ -22,7 +22,7 @@ mod row;
 mod share;
 mod topics;
 
-pub use row::{Change, Constraint, Family, Kind, Row, Unit};
+pub use row::{Constraint, DynamicUpdateMode, Family, Kind, Row, Unit};
 
 /// Looks up a broker setting by its Kafka name.
 #[must_use]
@@ -83,7 +83,7 @@ impl Setting {
     /// Returns the reason the setting has no effect, or `None` if it is implemented.
     #[must_use]
     pub fn no_effect_reason(&self) -> Option<&'static str> {
-        self.family.without_effect
+        self.family.no_effect_reason
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
     fn kafka_settings_are_known() {
         assert!(brokers().count() >= 360 && topics().count() >= 34);
         let threads = broker("num.io.threads").unwrap();
-        assert_eq!(threads.row.change, Change::ClusterWide);
+        assert_eq!(threads.row.update_mode, DynamicUpdateMode::ClusterWide);
         assert!(threads.no_effect_reason().is_some());
         let hours = broker("log.retention.hours").unwrap();
         assert_eq!(hours.row.alias_of, Some(("log.retention.ms", Unit::Hours)));

@@ -8,7 +8,7 @@ pub struct Family {
     /// The description used for rows that have none of their own.
     pub help: &'static str,
     /// The reason these settings have no effect, or `None` if they are implemented.
-    pub without_effect: Option<&'static str>,
+    pub no_effect_reason: Option<&'static str>,
     /// The settings.
     pub rows: &'static [Row],
 }
@@ -25,7 +25,7 @@ pub struct Row {
     /// Constraints on the value, in addition to its type.
     pub constraint: Constraint,
     /// The update mode.
-    pub change: Change,
+    pub update_mode: DynamicUpdateMode,
     /// Whether Kafka omits the setting from its documentation and from descriptions.
     pub is_internal: bool,
     /// The Millrace key that this setting is an alias of, and this setting's unit. `None` if it is
@@ -81,7 +81,7 @@ pub enum Constraint {
 
 /// The dynamic update mode of a broker setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum DynamicUpdateMode {
     /// Read once at startup.
     ReadOnly,
     /// Can be updated per broker.
@@ -162,7 +162,7 @@ impl Row {
                 (min, max, false)
             }
         };
-        let number = value.parse().ok().or_else(|| self.in_units(value));
+        let number = value.parse().ok().or_else(|| self.parse_with_unit(value));
         match number {
             Some(-1) if may_be_minus_one => Ok("-1".to_owned()),
             Some(number) if (min..=max).contains(&number) => Ok(number.to_string()),
@@ -174,9 +174,9 @@ impl Row {
     }
 
     /// Parses a duration or size with a unit suffix, if the setting's name indicates one.
-    fn in_units(&self, value: &str) -> Option<i64> {
+    fn parse_with_unit(&self, value: &str) -> Option<i64> {
         let number = if self.name.ends_with(".ms") {
-            u64::try_from(spelling::period(value)?.as_millis()).ok()?
+            u64::try_from(spelling::duration(value)?.as_millis()).ok()?
         } else if self.name.contains("bytes") {
             spelling::bytes(value)?
         } else {
@@ -214,7 +214,7 @@ impl Row {
     }
 
     fn check_value(&self, value: &str) -> Result<String, String> {
-        let is_legal = match self.constraint {
+        let is_valid = match self.constraint {
             Constraint::OneOf(allowed) => allowed.contains(&value),
             Constraint::OneOfIgnoringCase(allowed) => allowed
                 .iter()
@@ -222,7 +222,7 @@ impl Row {
             Constraint::Any | Constraint::Range(..) | Constraint::RangeOrMinusOne(..) => true,
         };
         match self.constraint {
-            _ if is_legal => Ok(value.to_owned()),
+            _ if is_valid => Ok(value.to_owned()),
             Constraint::OneOf(allowed) | Constraint::OneOfIgnoringCase(allowed) => {
                 Err(format!("must be one of {}", allowed.join(", ")))
             }
@@ -239,7 +239,7 @@ impl Row {
             kind,
             default: None,
             constraint: Constraint::Any,
-            change: Change::ReadOnly,
+            update_mode: DynamicUpdateMode::ReadOnly,
             is_internal: false,
             alias_of: None,
             defaults_from: &[],
@@ -255,7 +255,7 @@ impl Row {
     }
 
     /// Sets the minimum.
-    pub(super) const fn from(self, min: i64) -> Self {
+    pub(super) const fn at_least(self, min: i64) -> Self {
         self.within(min, i64::MAX)
     }
 
@@ -272,26 +272,26 @@ impl Row {
     }
 
     /// Sets the valid values.
-    pub(super) const fn of(mut self, values: &'static [&'static str]) -> Self {
+    pub(super) const fn one_of(mut self, values: &'static [&'static str]) -> Self {
         self.constraint = Constraint::OneOf(values);
         self
     }
 
     /// Sets the valid values, ignoring case.
-    pub(super) const fn of_in_any_case(mut self, values: &'static [&'static str]) -> Self {
+    pub(super) const fn one_of_ignoring_case(mut self, values: &'static [&'static str]) -> Self {
         self.constraint = Constraint::OneOfIgnoringCase(values);
         self
     }
 
     /// Allows per-broker updates.
     pub(super) const fn per_broker(mut self) -> Self {
-        self.change = Change::PerBroker;
+        self.update_mode = DynamicUpdateMode::PerBroker;
         self
     }
 
     /// Allows per-broker and cluster-wide updates.
     pub(super) const fn cluster_wide(mut self) -> Self {
-        self.change = Change::ClusterWide;
+        self.update_mode = DynamicUpdateMode::ClusterWide;
         self
     }
 
@@ -368,39 +368,39 @@ mod tests {
 
     #[test]
     fn values_are_formatted_as_in_kafka() {
-        for (row, typed, expected) in [
+        for (row, input, expected) in [
             (boolean("a"), " True ", "true"),
             (long("retention.ms"), "7 days", "604800000"),
             (int("segment.bytes"), "1m", "1048576"),
             (int("threads"), " 8 ", "8"),
             (int("level").within_or_minus_one(1, 9), "-1", "-1"),
             (double("ratio").within(0, 1), "0.5", "0.5"),
-            (list("a").of(&["x", "y"]), "x, y", "x,y"),
+            (list("a").one_of(&["x", "y"]), "x, y", "x,y"),
             (list("a"), "", ""),
             (
-                string("a").of_in_any_case(&["UPGRADE"]),
+                string("a").one_of_ignoring_case(&["UPGRADE"]),
                 "upgrade",
                 "upgrade",
             ),
         ] {
-            assert_eq!(row.canonical(typed).as_deref(), Ok(expected), "{typed}");
+            assert_eq!(row.canonical(input).as_deref(), Ok(expected), "{input}");
         }
     }
 
     #[test]
     fn values_out_of_kafka_ranges_are_rejected() {
-        for (row, typed) in [
+        for (row, input) in [
             (boolean("a"), "1"),
             (int("threads"), "2147483648"),
             (int("threads"), "1k"),
-            (int("threads").from(1), "0"),
+            (int("threads").at_least(1), "0"),
             (int("level").within_or_minus_one(1, 9), "0"),
             (double("ratio").within(0, 1), "1.1"),
             (double("ratio"), "NaN"),
-            (list("a").of(&["x", "y"]), "x,z"),
-            (string("a").of(&["x"]), "X"),
+            (list("a").one_of(&["x", "y"]), "x,z"),
+            (string("a").one_of(&["x"]), "X"),
         ] {
-            assert!(row.canonical(typed).is_err(), "{typed}");
+            assert!(row.canonical(input).is_err(), "{input}");
         }
     }
 }

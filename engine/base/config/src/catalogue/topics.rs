@@ -12,7 +12,7 @@ const CONFIGURATION_ONLY: [&str; 2] = ["log.flush.interval.bytes", "log.write.ca
 /// Kafka's internal topic setting, which is recognized but cannot be set.
 const INTERNAL: Family = Family {
     help: "Log files and indexes.",
-    without_effect: Some("Millrace has its own log format, to which this does not apply"),
+    no_effect_reason: Some("Millrace has its own log format, to which this does not apply"),
     rows: &[int("internal.segment.bytes").internal()],
 };
 
@@ -22,7 +22,7 @@ pub(super) static SETTINGS: LazyLock<Vec<Family>> = LazyLock::new(|| {
         let row = row(setting.name, setting).defaults_from(setting.broker_names);
         Family {
             help: setting.help,
-            without_effect: setting.without_effect,
+            no_effect_reason: setting.without_effect,
             rows: vec![row].leak(),
         }
     });
@@ -40,7 +40,7 @@ pub(super) static BROKER_DEFAULTS: LazyLock<Vec<Family>> = LazyLock::new(|| {
         }
         Some(Family {
             help: format!("Default of {}. {}", setting.name, setting.help).leak(),
-            without_effect: setting.without_effect,
+            no_effect_reason: setting.without_effect,
             rows: vec![row(name, setting).cluster_wide()].leak(),
         })
     });
@@ -67,8 +67,8 @@ fn row(name: &'static str, setting: &SettingDefinition) -> Row {
             }
         }
         ValidValues::Fraction => double(name).within(0, 1),
-        ValidValues::OneOf(names) => string(name).of(names),
-        ValidValues::ListOf(names) => list(name).of(names),
+        ValidValues::OneOf(names) => string(name).one_of(names),
+        ValidValues::ListOf(names) => list(name).one_of(names),
         ValidValues::Replicas => list(name),
     };
     row.with_default(setting.default_value().leak())

@@ -14,7 +14,7 @@ const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 pub(super) fn evaluate(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
     match unusable(host, &config.data_dir) {
         Some(finding) => findings.push(finding),
-        None => mode(host, config, findings),
+        None => check_disk_mode(host, config, findings),
     }
     if let Some(free) = host.free_bytes.filter(|free| *free < LOW_SPACE) {
         let path = config.data_dir.display();
@@ -28,7 +28,7 @@ pub(super) fn evaluate(host: &HostInfo, config: &Config, findings: &mut Vec<Find
 }
 
 /// Checks that the file system supports the configured `disk.mode`.
-fn mode(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
+fn check_disk_mode(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
     let path = config.data_dir.display();
     if let (DirectIo::Rejected(reason), DiskMode::Direct) = (&host.direct_io, config.disk_mode) {
         findings.push(error(
@@ -64,7 +64,7 @@ fn unusable(host: &HostInfo, directory: &Path) -> Option<Finding> {
             fix_unwritable(reason, &path.to_string(), host),
         ));
     }
-    if host.is_of_kafka {
+    if host.has_kafka_data {
         return Some(error(
             format!("{path} holds the data of Apache Kafka, which this broker does not read"),
             "choose another --data-dir; MirrorMaker copies the topics while both run",
@@ -76,7 +76,7 @@ fn unusable(host: &HostInfo, directory: &Path) -> Option<Finding> {
                 "{} belongs to another user, and this broker runs as {user}",
                 state_directory.display()
             ),
-            format!("sudo chown -R {user}:{group} {path}{}", of_volume(host)),
+            format!("sudo chown -R {user}:{group} {path}{}", volume_hint(host)),
         ));
     }
     let lock_holder = host.lock_holder.as_ref()?;
@@ -113,13 +113,13 @@ fn fix_unwritable(reason: &str, path: &str, host: &HostInfo) -> String {
     } else {
         format!(
             "sudo install -d -o {user} -g {group} {path}{}; or another --data-dir",
-            of_volume(host)
+            volume_hint(host)
         )
     }
 }
 
 /// Returns an extra hint for container volumes, because containers have no `sudo`.
-fn of_volume(host: &HostInfo) -> &'static str {
+fn volume_hint(host: &HostInfo) -> &'static str {
     match host.state_directory {
         Some(_) => " (for a container volume, run this on the host, or set fsGroup in Kubernetes)",
         None => "",
@@ -138,7 +138,7 @@ mod tests {
     fn an_unusable_directory_reports_the_cause() {
         let locked = findings_for(|host| host.lock_holder = Some("in use (process 42)".to_owned()));
         assert_one(&locked, Severity::Error, &["process 42"]);
-        let foreign = findings_for(|host| host.is_of_kafka = true);
+        let foreign = findings_for(|host| host.has_kafka_data = true);
         assert_one(&foreign, Severity::Error, &["Apache Kafka", "MirrorMaker"]);
         let full = findings_for(|host| host.free_bytes = Some(5 << 20));
         assert_one(&full, Severity::Warning, &["5 MiB"]);

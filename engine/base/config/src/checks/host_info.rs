@@ -43,7 +43,7 @@ pub struct HostInfo {
     /// A message that identifies the broker holding the directory's lock, if any.
     pub lock_holder: Option<String>,
     /// Whether the directory contains Apache Kafka data.
-    pub is_of_kafka: bool,
+    pub has_kafka_data: bool,
     /// Whether the file system supports direct I/O.
     pub direct_io: DirectIo,
     /// Bytes available to this user in the file system.
@@ -122,12 +122,12 @@ impl HostInfo {
             lock_holder: DataDir::probe(&config.data_dir)
                 .err()
                 .map(|error| error.to_string()),
-            is_of_kafka: KAFKA_FILES
+            has_kafka_data: KAFKA_FILES
                 .iter()
                 .any(|name| config.data_dir.join(name).exists()),
             direct_io,
             free_bytes: space(&config.data_dir).ok().map(|space| space.usable),
-            reports_free_memory: Kernel::current().room().is_some(),
+            reports_free_memory: Kernel::current().available_memory().is_some(),
             ports: ports_in_use(config),
             rmem_max: sysctl("/proc/sys/net/core/rmem_max"),
             wmem_max: sysctl("/proc/sys/net/core/wmem_max"),
@@ -186,22 +186,22 @@ fn state_directory() -> Option<PathBuf> {
 }
 
 /// Entries of the data directory that the broker writes on every run.
-const WRITTEN: [&str; 4] = ["lock", "meta.properties", "metadata", "logs"];
+const WRITTEN_ENTRIES: [&str; 4] = ["lock", "meta.properties", "metadata", "logs"];
 
 /// Entries that the broker creates once and then only reads.
-const READ: [&str; 3] = ["tls", "tls/cert.pem", "tls/key.pem"];
+const READ_ONLY_ENTRIES: [&str; 3] = ["tls", "tls/cert.pem", "tls/key.pem"];
 
 /// Finds a file left by a broker that ran as another user, typically a first attempt as root.
 fn inaccessible_file(directory: &Path) -> Option<PathBuf> {
-    let written = WRITTEN.map(|name| (name, libc::R_OK | libc::W_OK));
-    let read = READ.map(|name| (name, libc::R_OK));
+    let written = WRITTEN_ENTRIES.map(|name| (name, libc::R_OK | libc::W_OK));
+    let read = READ_ONLY_ENTRIES.map(|name| (name, libc::R_OK));
     let rejects = |(name, access): &(&str, libc::c_int)| {
         let path = CString::new(directory.join(name).into_os_string().into_vec()).ok()?;
         // SAFETY: the pointer refers to a NUL-terminated string that outlives the call.
-        let response =
+        let result =
             unsafe { libc::faccessat(libc::AT_FDCWD, path.as_ptr(), *access, libc::AT_EACCESS) };
         let is_rejected =
-            response != 0 && io::Error::last_os_error().kind() == io::ErrorKind::PermissionDenied;
+            result != 0 && io::Error::last_os_error().kind() == io::ErrorKind::PermissionDenied;
         is_rejected.then(|| directory.join(name))
     };
     written.iter().chain(&read).find_map(rejects)

@@ -6,7 +6,7 @@ use super::{Finding, HostInfo, error, host_info, warning};
 use crate::config::{Config, Io};
 
 /// Instructions for allowing io_uring in a container without disabling its seccomp filter.
-const LET_IO_URING_IN: &str = "in a container: millrace check --seccomp >millrace-seccomp.json, then \
+const SECCOMP_FIX: &str = "in a container: millrace check --seccomp >millrace-seccomp.json, then \
      docker run --security-opt seccomp=millrace-seccomp.json";
 
 /// Locked memory required by the executors' rings.
@@ -78,12 +78,12 @@ fn blocker(host: &HostInfo) -> Option<UringUnavailable> {
         }
         UnavailableReason::Rejected(libc::ENOSYS) => blocker(
             format!("kernel {kernel} has no io_uring, or a seccomp filter hides it"),
-            &format!("run Linux 5.8 or later; {LET_IO_URING_IN}"),
+            &format!("run Linux 5.8 or later; {SECCOMP_FIX}"),
         ),
         UnavailableReason::Rejected(libc::EPERM | libc::EACCES) => blocker(
             "io_uring is not permitted (a seccomp filter or a security module refuses it)"
                 .to_owned(),
-            LET_IO_URING_IN,
+            SECCOMP_FIX,
         ),
         UnavailableReason::Rejected(libc::ENOMEM) => blocker(
             "no memory can be locked for an io_uring".to_owned(),

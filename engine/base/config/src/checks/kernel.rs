@@ -85,7 +85,7 @@ impl Kernel {
 
     /// Returns the lowest available memory among the host and the cgroups, or `None` if the host
     /// does not report its memory.
-    pub fn room(&self) -> Option<AvailableMemory> {
+    pub fn available_memory(&self) -> Option<AvailableMemory> {
         let machine = self.host_memory()?;
         let unified = self
             .unified_groups()
@@ -103,17 +103,17 @@ impl Kernel {
 
     /// Returns the cumulative memory stall time of the host plus that of the process's cgroup. Zero
     /// if the kernel does not track it.
-    pub fn waited(&self) -> Duration {
+    pub fn memory_stall_time(&self) -> Duration {
         let cgroup = self.unified_groups().next();
         let cgroup = cgroup.map(|group| group.join("memory.pressure"));
         let files = [Some(self.root.join("proc/pressure/memory")), cgroup];
         let texts = files.into_iter().flatten().filter_map(|file| text(&file));
-        texts.filter_map(|text| total_wait(&text)).sum()
+        texts.filter_map(|text| total_stall_time(&text)).sum()
     }
 
     /// Returns the cumulative time for which CPU quotas have throttled the process's cgroups, summed
     /// over the CPUs.
-    pub fn throttled(&self) -> Duration {
+    pub fn throttled_time(&self) -> Duration {
         let groups = self.unified_groups().chain(self.legacy_groups("cpu"));
         let time = |line: &str| match line.split_once(' ')? {
             ("throttled_usec", time) => time.parse().ok().map(Duration::from_micros),
@@ -243,7 +243,7 @@ fn unified_available_memory(group: &Path) -> Option<AvailableMemory> {
     Some(available_under_limit(
         limit,
         used,
-        cached(group, "inactive_file"),
+        inactive_cache(group, "inactive_file"),
     ))
 }
 
@@ -254,7 +254,7 @@ fn legacy_available_memory(group: &Path) -> Option<AvailableMemory> {
     Some(available_under_limit(
         limit,
         used,
-        cached(group, "total_inactive_file"),
+        inactive_cache(group, "total_inactive_file"),
     ))
 }
 
@@ -267,7 +267,7 @@ fn available_under_limit(limit: u64, used: u64, cached: u64) -> AvailableMemory 
 }
 
 /// Returns a cgroup's inactive page cache, which the kernel reclaims first.
-fn cached(group: &Path, name: &str) -> u64 {
+fn inactive_cache(group: &Path, name: &str) -> u64 {
     statistic(group, name).unwrap_or(0)
 }
 
@@ -278,8 +278,8 @@ fn statistic(group: &Path, name: &str) -> Option<u64> {
     })
 }
 
-/// Parses the `total=` field of the `some_line` line.
-fn total_wait(pressure: &str) -> Option<Duration> {
+/// Parses the `total=` field of the `some` line.
+fn total_stall_time(pressure: &str) -> Option<Duration> {
     let some_line = pressure.lines().find(|line| line.starts_with("some "))?;
     let total = some_line
         .split(' ')
@@ -328,7 +328,7 @@ mod tests {
         let host_memory = available(6 * GIB, 8 * GIB, Limiter::Machine);
         let (_root, kernel) = machine(&[]);
         assert_eq!(
-            (kernel.room(), kernel.waited()),
+            (kernel.available_memory(), kernel.memory_stall_time()),
             (host_memory, Duration::ZERO)
         );
         let (_root, kernel) = machine(&[
@@ -337,7 +337,7 @@ mod tests {
             ("sys/fs/cgroup/a/memory.max", "max\n"),
             ("sys/fs/cgroup/a/memory.current", "5\n"),
         ]);
-        assert_eq!(kernel.room(), host_memory);
+        assert_eq!(kernel.available_memory(), host_memory);
     }
 
     #[test]
@@ -361,12 +361,18 @@ mod tests {
             ("proc/pressure/memory", "some avg10=0.00 total=500\n"),
         ];
         let (root, kernel) = machine(&files);
-        assert_eq!(kernel.room(), available(2 * GIB, 4 * GIB, Limiter::Group));
-        assert_eq!(kernel.waited(), Duration::from_millis(2));
+        assert_eq!(
+            kernel.available_memory(),
+            available(2 * GIB, 4 * GIB, Limiter::Group)
+        );
+        assert_eq!(kernel.memory_stall_time(), Duration::from_millis(2));
         // The limit is lowered at run time.
         let limit = root.path().join("sys/fs/cgroup/a/b/memory.max");
         fs::write(limit, "1073741824").unwrap();
-        assert_eq!(kernel.room(), available(GIB, GIB, Limiter::Group));
+        assert_eq!(
+            kernel.available_memory(),
+            available(GIB, GIB, Limiter::Group)
+        );
     }
 
     #[test]
@@ -384,7 +390,7 @@ mod tests {
             ),
         ]);
         assert_eq!(
-            kernel.room(),
+            kernel.available_memory(),
             available(GIB * 3 / 2, 2 * GIB, Limiter::Group)
         );
         let (_root, kernel) = machine(&[
@@ -395,7 +401,10 @@ mod tests {
             ),
             ("sys/fs/cgroup/memory/memory.usage_in_bytes", "1073741824\n"),
         ]);
-        assert_eq!(kernel.room(), available(6 * GIB, 8 * GIB, Limiter::Machine));
+        assert_eq!(
+            kernel.available_memory(),
+            available(6 * GIB, 8 * GIB, Limiter::Machine)
+        );
     }
 
     #[test]
@@ -433,10 +442,10 @@ mod tests {
     #[test]
     fn available_memory_is_unknown_without_kernel_data() {
         let root = tempfile::tempdir().unwrap();
-        assert_eq!(Kernel::new(root.path()).room(), None);
+        assert_eq!(Kernel::new(root.path()).available_memory(), None);
         assert!(
             Kernel::new(Path::new("/"))
-                .room()
+                .available_memory()
                 .is_some_and(|memory| memory.free <= memory.total)
         );
     }

@@ -33,7 +33,7 @@ const FILES_PER_SHARD: u64 = 64;
 
 /// The share of a shard's file descriptors reserved for Kafka connections when descriptors are
 /// scarce, as a divisor.
-const CONNECTIONS_PART: u64 = 4;
+const CONNECTIONS_DIVISOR: u64 = 4;
 
 /// Recommended socket buffer size (4 MiB). At 1 GB/s, smaller buffers drop datagrams when a core is
 /// busy for a few milliseconds.
@@ -116,18 +116,18 @@ fn warning(problem: impl Into<String>, fix: impl Into<String>) -> Finding {
 fn cores(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
     let shards = usize::from(config.cores.shards(host.cores).get());
     if shards > host.cores {
-        let of_one = [
+        let shard_bytes = [
             config.shard_memory_bytes,
             config.shard_cache_bytes.min_bytes(),
             config.shard_tail_bytes.min_bytes(),
         ];
-        let of_one: u64 = of_one.iter().map(|bytes| bytes.0).sum();
+        let shard_bytes: u64 = shard_bytes.iter().map(|bytes| bytes.0).sum();
         findings.push(warning(
             format!(
                 "{shards} shards share {} cores and will wait for each other: more of them make the broker slower, \
                  and each takes up to {} MiB of memory and six threads",
                 host.cores,
-                of_one >> 20
+                shard_bytes >> 20
             ),
             "--cores all, which is one shard for each core",
         ));
@@ -209,12 +209,12 @@ fn connections(config: &Config, shards: u64, limit: u64, desired: usize) -> usiz
 fn segment_files(config: &Config, shards: u64, limit: u64) -> u32 {
     let available = (limit / shards).saturating_sub(fixed_files(config));
     // Scarce descriptors are shared with Kafka connections.
-    let of_connections = match config.kafka.0 {
-        Some(_) => available / CONNECTIONS_PART,
+    let connection_files = match config.kafka.0 {
+        Some(_) => available / CONNECTIONS_DIVISOR,
         None => 0,
     };
     // Allow at least one file even with a tiny limit, which `evaluate` has already rejected.
-    let share = (available - of_connections).max(1);
+    let share = (available - connection_files).max(1);
     u32::try_from(share).map_or(config.shard_open_files.get(), |share| {
         share.min(config.shard_open_files.get())
     })
@@ -294,7 +294,7 @@ mod tests {
             unwritable: None,
             inaccessible_file: None,
             lock_holder: None,
-            is_of_kafka: false,
+            has_kafka_data: false,
             direct_io: DirectIo::Works,
             free_bytes: Some(1 << 40),
             reports_free_memory: true,

@@ -100,8 +100,8 @@ fn resolve(host: &str, port: u16) -> Result<SocketAddr, String> {
     let addresses: Vec<SocketAddr> = resolved
         .map_err(|error| unknown(format!(" ({error})")))?
         .collect();
-    let of_ipv4 = addresses.iter().find(|address| address.is_ipv4());
-    let resolved = of_ipv4.or(addresses.first()).copied();
+    let ipv4 = addresses.iter().find(|address| address.is_ipv4());
+    let resolved = ipv4.or(addresses.first()).copied();
     resolved.ok_or_else(|| unknown(String::new()))
 }
 

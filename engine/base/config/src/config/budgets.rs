@@ -17,13 +17,13 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
 /// Memory of an idle process without shards, including the resident part of the program.
-const PROCESS: u64 = 16 * MIB;
+const PROCESS_BYTES: u64 = 16 * MIB;
 
 /// The part of the limit that no budget may use, as a divisor. It holds metadata, open partitions, groups and fragmentation.
 const RESERVE_DIVISOR: u64 = 8;
 
 /// Memory of a shard outside its budgets: free huge pages, rings, threads and the buffers of its UDP socket.
-const SHARD: u64 = 12 * MIB;
+const SHARD_OVERHEAD_BYTES: u64 = 12 * MIB;
 
 /// Additional memory for a shard's connections to other brokers, which have fixed flow control
 /// windows.
@@ -36,13 +36,13 @@ const MIN_UNIT: u64 = 4 * MIB;
 const PREFERRED_UNIT: u64 = 8 * MIB;
 
 /// Maximum memory held by a shard's journal.
-const JOURNAL: u64 = 24 * MIB;
+const MAX_JOURNAL_BYTES: u64 = 24 * MIB;
 
 /// Memory per connection: its state and the smallest socket buffer.
-const CONNECTION: u64 = 40 * KIB;
+const CONNECTION_BYTES: u64 = 40 * KIB;
 
 /// The settings that are lowered unless they are set explicitly.
-const FITTED: [&str; 6] = [
+const FITTED_KEYS: [&str; 6] = [
     "shard.memory.bytes",
     "shard.tail.bytes",
     "shard.cache.bytes",
@@ -161,7 +161,9 @@ impl<'a> Plan<'a> {
             return Ok(());
         }
         let (effective, peak) = (self.effective, self.peak(self.min_unit()));
-        let set = FITTED.into_iter().filter(|key| !effective.is_fitted(key));
+        let set = FITTED_KEYS
+            .into_iter()
+            .filter(|key| !effective.is_fitted(key));
         let mut explicit: Vec<_> = set.collect();
         explicit.extend((self.shards.get() > 1).then_some("cores"));
         explicit.extend((self.min_unit() > MIN_UNIT).then_some("message.max.bytes"));
@@ -221,7 +223,7 @@ impl<'a> Plan<'a> {
         config.budgets.responses = Some(ByteSize(unit / 2));
         if let MemoryLimit::Group(_) = self.limit {
             config.budgets.buffers = Some(ByteSize(unit / 2));
-            let max = u32::try_from(unit / CONNECTION * 2 * shards).ok();
+            let max = u32::try_from(unit / CONNECTION_BYTES * 2 * shards).ok();
             if let Some(max) = max.and_then(NonZeroU32::new)
                 && self.effective.is_fitted("max.connections")
             {
@@ -238,14 +240,14 @@ impl<'a> Plan<'a> {
         let bytes = |size: Option<ByteSize>| size.map_or(0, |size| size.0);
         let is_member = config.cluster().is_some();
         let shard = [
-            SHARD,
+            SHARD_OVERHEAD_BYTES,
             // A produced batch is in its request and in the append buffer.
             memory.saturating_mul(2),
             // One request at a time is read even if the budget is exhausted.
             config.socket_request_max_bytes.0,
             // Data that the shard receives as a follower.
             u64::from(is_member) * memory.saturating_add(PEER_MEMORY_BYTES),
-            2 * JOURNAL.min(memory / 4),
+            2 * MAX_JOURNAL_BYTES.min(memory / 4),
             // Producer state.
             memory / 4,
             config.shard_tail_bytes.min_bytes().0,
@@ -255,10 +257,10 @@ impl<'a> Plan<'a> {
         ];
         let is_charged = config.budgets.buffers.is_some();
         let broker = [
-            PROCESS,
+            PROCESS_BYTES,
             sum(shard).saturating_mul(self.shards.get().into()),
             u64::from(config.log_cleaner) * config.log_cleaner_buffer.0,
-            u64::from(is_charged) * u64::from(config.max_connections.get()) * CONNECTION,
+            u64::from(is_charged) * u64::from(config.max_connections.get()) * CONNECTION_BYTES,
         ];
         sum(broker)
     }

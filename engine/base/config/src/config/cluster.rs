@@ -80,9 +80,9 @@ pub struct VoterTarget(pub u8);
 
 impl Setting for VoterTarget {
     fn parse(text: &str) -> Result<Self, Expected> {
-        let constraint =
+        let is_valid =
             |count: &u8| *count == 0 || (count % 2 == 1 && usize::from(*count) <= MAX_VOTERS);
-        let count = text.parse().ok().filter(constraint);
+        let count = text.parse().ok().filter(is_valid);
         // A commit needs a majority, so two voters tolerate no more failures than one, and four no
         // more than three.
         count
@@ -183,7 +183,7 @@ impl Config {
             files: (!self.derives_peer_keys).then(|| PeerFiles {
                 certificate: self.tls_certificate.0.as_deref().expect(VALIDATED),
                 key: self.tls_key.0.as_deref().expect(VALIDATED),
-                authority: self.tls_ca.0.as_deref().expect(VALIDATED),
+                ca: self.tls_ca.0.as_deref().expect(VALIDATED),
             }),
         })
     }
@@ -284,23 +284,26 @@ impl Config {
     }
 
     /// Returns a description of what the settings lack to describe either a standalone broker or a
-    /// cluster member. `is_of_kafka` says whether they were written for Kafka.
+    /// cluster member. `is_written_for_kafka` says whether they were written for Kafka.
     pub(super) fn membership_conflict(
         &self,
         node_id_is_set: bool,
-        is_of_kafka: bool,
+        is_written_for_kafka: bool,
     ) -> Option<String> {
         match self.controller_quorum_voters.0.is_empty() {
-            true => self.standalone_conflict(is_of_kafka),
+            true => self.standalone_conflict(is_written_for_kafka),
             false => self.member_conflict(node_id_is_set),
         }
     }
 
     /// Rejects cluster settings without voters, so that an incomplete cluster configuration does
     /// not start a standalone broker.
-    fn standalone_conflict(&self, is_of_kafka: bool) -> Option<String> {
+    fn standalone_conflict(&self, is_written_for_kafka: bool) -> Option<String> {
         let set = [
-            ("cluster.id", self.cluster_id.is_some() && !is_of_kafka),
+            (
+                "cluster.id",
+                self.cluster_id.is_some() && !is_written_for_kafka,
+            ),
             ("tls.ca.file", self.tls_ca.0.is_some()),
         ];
         let (key, _) = set.into_iter().find(|(_, is_set)| *is_set)?;
@@ -427,7 +430,7 @@ mod tests {
             (cluster.id, cluster.broker),
             (ID.parse().unwrap(), BrokerId(2))
         );
-        assert_eq!(cluster.files.unwrap().authority.to_str(), Some("ca.pem"));
+        assert_eq!(cluster.files.unwrap().ca.to_str(), Some("ca.pem"));
         let complete = member(&[]);
         for at in 1..complete.len() {
             let mut flags = complete.clone();
@@ -468,13 +471,13 @@ mod tests {
                 .unwrap()
                 .quic_endpoint(bound.parse().unwrap())
         };
-        let found = |host: &str, port| (host.to_owned(), port);
-        assert_eq!(endpoint(&[], "0.0.0.0:7"), found("127.0.0.1", 7));
-        assert_eq!(endpoint(&[], "[::]:7"), found("::1", 7));
-        assert_eq!(endpoint(&[], "10.0.0.1:7"), found("10.0.0.1", 7));
-        assert_eq!(endpoint(&member(&[]), "0.0.0.0:7"), found("::1", 9002));
+        let expected = |host: &str, port| (host.to_owned(), port);
+        assert_eq!(endpoint(&[], "0.0.0.0:7"), expected("127.0.0.1", 7));
+        assert_eq!(endpoint(&[], "[::]:7"), expected("::1", 7));
+        assert_eq!(endpoint(&[], "10.0.0.1:7"), expected("10.0.0.1", 7));
+        assert_eq!(endpoint(&member(&[]), "0.0.0.0:7"), expected("::1", 9002));
         let advertised = member(&[("advertised.quic", "b2:1")]);
-        assert_eq!(endpoint(&advertised, "0.0.0.0:7"), found("b2", 1));
+        assert_eq!(endpoint(&advertised, "0.0.0.0:7"), expected("b2", 1));
     }
 
     #[test]

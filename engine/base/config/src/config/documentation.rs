@@ -15,7 +15,7 @@ impl Setting {
             ("", None) => self.family.help.to_owned(),
             (help, _) => help.to_owned(),
         };
-        match self.family.without_effect {
+        match self.family.no_effect_reason {
             Some(reason) if self.row.tolerated.is_some() => {
                 format!(
                     "{help} A value that asks for more protection than the default is refused: {reason}."
@@ -29,8 +29,8 @@ impl Setting {
     /// Returns whether this is an implemented broker setting that is also a configuration key.
     fn uses_key_help(&self) -> bool {
         // A topic setting can have the same name as the key that provides its default.
-        let is_of_topics = !self.row.defaults_from.is_empty();
-        !is_of_topics && self.no_effect_reason().is_none() && !help_of(self.row.name).is_empty()
+        let is_topic_setting = !self.row.defaults_from.is_empty();
+        !is_topic_setting && self.no_effect_reason().is_none() && !help_of(self.row.name).is_empty()
     }
 }
 

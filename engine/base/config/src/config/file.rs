@@ -97,34 +97,36 @@ fn is_properties(path: &Path) -> bool {
 }
 
 /// A hint appended to syntax errors, in case the file has an entirely different format.
-const FORM: &str = "a configuration has lines such as `log.retention.ms = 604800000`; `millrace config` prints one with all settings";
+const FORMAT_HINT: &str = "a configuration has lines such as `log.retention.ms = 604800000`; `millrace config` prints one with all settings";
 
 /// Parses `text`, which was read from `path`.
 pub(super) fn parse_content(text: &str, path: &Path) -> Result<Content, ConfigError> {
     let text = &normalize_line_endings(text);
-    let of_kafka = || Content {
+    let parse_properties = || Content {
         entries: properties::parse(text),
         format: FileFormat::Properties,
     };
     if is_properties(path) {
-        return Ok(of_kafka());
+        return Ok(parse_properties());
     }
     let parse = |text: &str| text.parse::<toml::Table>();
     let mut format = FileFormat::Toml;
     let table = match parse(text) {
         Ok(table) => table,
         // Quoting would keep Java's escapes and cut a password at ` #`.
-        Err(_) if has_kafka_secrets(text) && is_written_for_kafka(text) => return Ok(of_kafka()),
-        Err(error) => match parse(&quoted(text)) {
+        Err(_) if has_kafka_secrets(text) && is_written_for_kafka(text) => {
+            return Ok(parse_properties());
+        }
+        Err(error) => match parse(&quote_values(text)) {
             Ok(table) => {
                 if is_written_for_kafka(text) {
                     format = FileFormat::Properties;
                 }
                 table
             }
-            Err(_) if is_written_for_kafka(text) => return Ok(of_kafka()),
+            Err(_) if is_written_for_kafka(text) => return Ok(parse_properties()),
             Err(_) => {
-                let reason = format!("{}\n{FORM}", described(&error, text));
+                let reason = format!("{}\n{FORMAT_HINT}", describe_error(&error, text));
                 return Err(syntax_error(path, reason));
             }
         },
@@ -135,7 +137,7 @@ pub(super) fn parse_content(text: &str, path: &Path) -> Result<Content, ConfigEr
 }
 
 /// Describes a TOML error. The parser quotes the line, unless the file may contain a secret.
-fn described(error: &toml::de::Error, text: &str) -> String {
+fn describe_error(error: &toml::de::Error, text: &str) -> String {
     let secrets = ["password", "jaas", "secret", "keystore.key", "passphrase"];
     if !secrets.iter().any(|word| text.contains(word)) {
         return error.to_string().trim_end().to_owned();
@@ -154,7 +156,7 @@ fn syntax_error(path: &Path, reason: String) -> ConfigError {
 
 /// Adds quotes around each unquoted value that is not valid TOML. Lines with an empty value set
 /// nothing and are dropped.
-fn quoted(text: &str) -> String {
+fn quote_values(text: &str) -> String {
     let fix_line = |line: &str| {
         let (name, value) = line.split_once('=')?;
         let value = value.split(" #").next().unwrap_or_default().trim();
@@ -183,11 +185,11 @@ fn is_written_for_kafka(text: &str) -> bool {
     let is_toml = |(name, value): &(String, String)| {
         name.starts_with(['[', '"']) || value.starts_with(['"', '\''])
     };
-    let is_of_kafka = |(name, _): &(String, String)| {
+    let is_kafka_only = |(name, _): &(String, String)| {
         let is_key = KEYS.iter().any(|key| key.name == name);
         name.starts_with(listeners::PREFIX) || (!is_key && catalogue::broker(name).is_some())
     };
-    !entries.iter().any(is_toml) && entries.iter().any(is_of_kafka)
+    !entries.iter().any(is_toml) && entries.iter().any(is_kafka_only)
 }
 
 fn has_kafka_secrets(text: &str) -> bool {

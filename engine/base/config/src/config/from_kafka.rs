@@ -46,7 +46,7 @@ pub(super) fn apply(configured: &SourcedValue, layer: &mut Layer, report: &mut R
         return;
     }
     if is_printed_as_unset(configured) {
-        report.explain("`null` means that a setting is not set", &configured.name);
+        report.note_no_effect("`null` means that a setting is not set", &configured.name);
         return;
     }
     match interpret(&configured.name, value_of(configured, &configured.name)) {
@@ -57,13 +57,13 @@ pub(super) fn apply(configured: &SourcedValue, layer: &mut Layer, report: &mut R
         }
         Ok(Interpretation::KafkaSetting { name, text }) => {
             if let Some(reason) = catalogue::broker(name).and_then(|it| it.no_effect_reason()) {
-                report.explain(reason, name);
+                report.note_no_effect(reason, name);
             }
             layer.set_kafka(name, configured.with_text(text));
         }
         // `port` is probably the `MILLRACE_PORT` that Kubernetes injects.
         Ok(Interpretation::Removed(advice)) if configured.origin != Origin::MillraceVariable => {
-            report.explain(advice, &configured.name);
+            report.note_no_effect(advice, &configured.name);
         }
         Ok(Interpretation::Removed(_) | Interpretation::Unknown) => {
             report_unknown(configured, report)
@@ -89,7 +89,7 @@ fn is_printed_as_unset(configured: &SourcedValue) -> bool {
 /// files and lists of variables. Quotes around a password are part of it, as in Kafka.
 pub(super) fn value_of<'a>(configured: &'a SourcedValue, name: &str) -> &'a str {
     let text = configured.text.trim();
-    match configured.origin.is_of_kafka() && !name.ends_with(".password") {
+    match configured.origin.is_kafka_source() && !name.ends_with(".password") {
         true => properties::unquoted(text),
         false => text,
     }
@@ -175,7 +175,7 @@ pub(super) fn without_unused_claims<'a>(
         .iter()
         .partition(|it| is_off && it.name.contains("sasl.oauthbearer.expected."));
     for configured in unused {
-        report.explain("OAUTHBEARER has no keys and stays off", &configured.name);
+        report.note_no_effect("OAUTHBEARER has no keys and stays off", &configured.name);
     }
     used
 }
@@ -183,12 +183,12 @@ pub(super) fn without_unused_claims<'a>(
 fn interpret(name: &str, text: &str) -> Result<Interpretation, String> {
     let known_key = KEYS.iter().find(|key| key.name == name);
     let Some(setting) = catalogue::broker(name) else {
-        let of_older = || {
+        let removed_or_unknown = || {
             older_kafka::advice_for(name).map_or(Interpretation::Unknown, Interpretation::Removed)
         };
-        return Ok(
-            known_key.map_or_else(of_older, |key| interpret_key(key.name, text.to_owned(), 0))
-        );
+        return Ok(known_key.map_or_else(removed_or_unknown, |key| {
+            interpret_key(key.name, text.to_owned(), 0)
+        }));
     };
     let text = match (name, text) {
         // As in Kafka, an empty value means that the setting is not set, and so does the ID -1.
@@ -286,9 +286,9 @@ fn report_unknown(configured: &SourcedValue, report: &mut Report) {
         Source::Environment(variable) => Some(variable),
         _ => None,
     };
-    let is_of_a_service =
+    let is_service_link =
         variable.is_some_and(|it| variables::is_service_link(it, &configured.text));
-    let is_protection = !is_of_a_service && implies_protection(name);
+    let is_protection = !is_service_link && implies_protection(name);
     let closest = closest_key(name).or_else(|| closest_security_setting(name));
     let is_error = match configured.origin {
         Origin::Properties => is_protection || closest.is_some(),
@@ -360,8 +360,8 @@ mod tests {
             ("ssl.keystore.type", "PKCS11", "JKS"),
             ("ssl.keystore.password", HIDDEN, "real value"),
         ] {
-            let rejected = interpret(name, text).unwrap_err();
-            assert!(rejected.contains(reason), "{rejected}");
+            let error = interpret(name, text).unwrap_err();
+            assert!(error.contains(reason), "{error}");
         }
     }
 

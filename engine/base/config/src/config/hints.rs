@@ -95,8 +95,8 @@ pub(super) fn closest_security_setting(name: &str) -> Option<&'static str> {
 
 fn known_words() -> HashSet<&'static str> {
     let keys = KEYS.iter().map(|key| key.name);
-    let of_kafka = catalogue::brokers().map(|setting| setting.row.name);
-    let words = keys.chain(of_kafka).flat_map(|name| name.split('.'));
+    let kafka_names = catalogue::brokers().map(|setting| setting.row.name);
+    let words = keys.chain(kafka_names).flat_map(|name| name.split('.'));
     words.chain(UNITS).collect()
 }
 
@@ -121,10 +121,10 @@ fn distance(written: &str, key: &str, vocabulary: &HashSet<&str>) -> Option<usiz
 
 fn typo_count(word: &str, expected: &str, vocabulary: &HashSet<&str>) -> Option<usize> {
     let is_plural = |singular: &str, plural: &str| plural.strip_suffix('s') == Some(singular);
-    let is_number_of_other = is_plural(word, expected) || is_plural(expected, word);
+    let differs_by_plural = is_plural(word, expected) || is_plural(expected, word);
     // `m` and `ms` are different units.
     let is_short_unit = word.len().min(expected.len()) < SHORT_WORD_LEN && UNITS.contains(&word);
-    if is_number_of_other && !is_short_unit {
+    if differs_by_plural && !is_short_unit {
         return Some(1);
     }
     if vocabulary.contains(word) {

@@ -105,8 +105,11 @@ impl fmt::Debug for Images {
 }
 
 impl Images {
-    /// Selects the images' variables. `of_kafka` are the properties among the `KAFKA_` variables.
-    pub(super) fn new(environment: &BTreeMap<String, String>, of_kafka: &[SourcedValue]) -> Self {
+    /// Selects the images' variables. `kafka_properties` are the properties among the `KAFKA_` variables.
+    pub(super) fn new(
+        environment: &BTreeMap<String, String>,
+        kafka_properties: &[SourcedValue],
+    ) -> Self {
         let is_setting = |configured: &SourcedValue| {
             catalogue::broker(&configured.name).is_some()
                 || KEYS.iter().any(|key| key.name == configured.name)
@@ -114,23 +117,23 @@ impl Images {
         let is_compatible_image = environment
             .get("MILLRACE_LOG_KAFKA_READY_LINES")
             .is_some_and(|text| spelling::boolean(text) == Some(true));
-        let reads_unprefixed = is_compatible_image || of_kafka.iter().any(is_setting);
+        let reads_unprefixed = is_compatible_image || kafka_properties.iter().any(is_setting);
         let is_read = |(variable, text): &(&String, &String)| {
             let is_unprefixed = UNPREFIXED.contains(&variable.as_str());
             !text.trim().is_empty() && (interprets(variable) || (reads_unprefixed && is_unprefixed))
         };
         let to_owned =
             |(variable, text): (&String, &String)| (variable.clone(), text.trim().to_owned());
-        let of_bitnami = [
+        let bitnami_prefixes = [
             BITNAMI_PREFIX,
             "KAFKA_TLS_TYPE",
             "KAFKA_CERTIFICATE_PASSWORD",
         ];
-        let is_of_bitnami =
-            |variable: &String| of_bitnami.iter().any(|it| variable.starts_with(it));
+        let has_bitnami_prefix =
+            |variable: &String| bitnami_prefixes.iter().any(|it| variable.starts_with(it));
         Self {
             variables: environment.iter().filter(is_read).map(to_owned).collect(),
-            is_bitnami: environment.keys().any(is_of_bitnami),
+            is_bitnami: environment.keys().any(has_bitnami_prefix),
         }
     }
 
@@ -172,7 +175,7 @@ impl Images {
             .filter(|it| self.text(it).is_some())
         {
             let reason = "it applies only to several voters with a SASL_PLAINTEXT controller listener that has no JAAS configuration";
-            report.explain(reason, variable);
+            report.note_no_effect(reason, variable);
         }
         settings.extend(self.initial_controllers(report));
         settings.extend(self.jaas_file(report));
@@ -209,7 +212,7 @@ impl Images {
         if !table.has_tls_listener() {
             let unused = ["KAFKA_SSL_KEYSTORE_FILENAME", "KAFKA_TLS_TYPE"];
             for variable in unused.iter().filter(|it| self.text(it).is_some()) {
-                report.explain("no listener has the protocol SSL or SASL_SSL", variable);
+                report.note_no_effect("no listener has the protocol SSL or SASL_SSL", variable);
             }
             return settings;
         }
@@ -347,7 +350,7 @@ impl Images {
     }
 
     /// Returns the TLS defaults of Bitnami's image. It requires client certificates unless it is
-    /// told otherwise, wherever the key comes from.
+    /// configured otherwise, wherever the key comes from.
     fn bitnami_tls(&self, layer: &Layer, report: &mut Report) -> Vec<SourcedValue> {
         let mut configured = layer.others.values().chain(&layer.prefixed);
         let has_store = configured.any(|it| {

@@ -203,8 +203,8 @@ pub(super) fn topic_default_of(setting: &str) -> Option<&'static Key> {
 
 impl Config {
     /// Returns the topic defaults that affect decisions in the cluster metadata.
-    pub fn defaults_of_the_metadata(&self) -> Vec<Override> {
-        let acts_on = [
+    pub fn metadata_defaults(&self) -> Vec<Override> {
+        let names = [
             "min.insync.replicas",
             "unclean.leader.election.enable",
             "write.caching",
@@ -216,7 +216,7 @@ impl Config {
                 value: (key.value)(self),
             }
         };
-        acts_on.into_iter().map(default).collect()
+        names.into_iter().map(default).collect()
     }
 
     /// Returns the settings of a topic that has no overrides, and the keys whose values are invalid

@@ -90,9 +90,9 @@ impl Layers {
     #[must_use]
     pub fn environment(mut self, variables: impl IntoIterator<Item = (String, String)>) -> Self {
         let variables: BTreeMap<String, String> = variables.into_iter().collect();
-        let of_kafka = variables::of_kafka(&variables);
-        self.images = Images::new(&variables, &of_kafka);
-        self.entries.extend(of_kafka);
+        let kafka_properties = variables::kafka_settings(&variables);
+        self.images = Images::new(&variables, &kafka_properties);
+        self.entries.extend(kafka_properties);
         self.entries
             .extend(variables::millrace_settings(&variables));
         self
@@ -147,7 +147,7 @@ impl Layers {
         {
             from_kafka::apply(configured, &mut layer, &mut report);
         }
-        let table = Table::of(&mut layer, &mut report);
+        let table = Table::parse(&mut layer, &mut report);
         for configured in &self.images.security(&table, &layer, &mut report) {
             from_kafka::apply(configured, &mut layer, &mut report);
         }
@@ -168,7 +168,9 @@ impl Layers {
         check(&config, &layer, &mut report);
         if report.are_valid(&CLUSTER_KEYS) {
             let node_id_is_set = !layer.is_default("node.id");
-            if let Some(conflict) = config.membership_conflict(node_id_is_set, quorum.is_of_kafka) {
+            if let Some(conflict) =
+                config.membership_conflict(node_id_is_set, quorum.is_written_for_kafka)
+            {
                 report.conflict(conflict);
             }
         }
@@ -188,7 +190,7 @@ impl Layers {
 /// Validates the topic defaults and the constraints between settings.
 fn check(config: &Config, layer: &Layer, report: &mut Report) {
     let (defaults, errors) = config.resolve_topic_defaults();
-    for (key, SettingError { why: reason, .. }) in errors {
+    for (key, SettingError { reason, .. }) in errors {
         let configured = layer.effective(key);
         report.reject(ConfigError::TopicDefault {
             key: configured.name.clone(),

@@ -75,9 +75,9 @@ impl LogLevel {
     /// Returns a copy with the levels of the given modules, or of [`ROOT_LOGGER`], replaced.
     #[must_use]
     pub fn with_levels(&self, levels: &BTreeMap<String, &'static str>) -> Self {
-        let is_other =
+        let is_replaced =
             |directive: &&str| logger_of(directive).is_some_and(|(of, _)| levels.contains_key(of));
-        let retained = split(&self.directives).filter(|directive| !is_other(directive));
+        let retained = split(&self.directives).filter(|directive| !is_replaced(directive));
         let new = levels.iter().map(|(logger, level)| match logger.as_str() {
             ROOT_LOGGER => (*level).to_owned(),
             logger => format!("{logger}={level}"),
@@ -91,7 +91,7 @@ impl LogLevel {
 
     /// Converts a Kafka logger level to the corresponding level.
     #[must_use]
-    pub fn of_logger(name: &str) -> Option<&'static str> {
+    pub fn parse_kafka_level(name: &str) -> Option<&'static str> {
         let is_known = KAFKA_LEVELS
             .iter()
             .any(|known| known.eq_ignore_ascii_case(name));
@@ -99,10 +99,10 @@ impl LogLevel {
     }
 
     fn from_directives(text: &str, directives: &[&str]) -> Self {
-        let has_general = directives
+        let has_default = directives
             .iter()
             .any(|directive| level(directive).is_some());
-        let default_directive = (!has_general).then(|| DEFAULT_LEVEL.to_owned());
+        let default_directive = (!has_default).then(|| DEFAULT_LEVEL.to_owned());
         let directives = directives.iter().map(|directive| canonical(directive));
         let directives: Vec<String> = default_directive.into_iter().chain(directives).collect();
         Self {
@@ -145,8 +145,8 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
 fn level(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let mut levels = LEVELS.iter();
-    levels.find_map(|(level, others)| {
-        (*level == name || others.contains(&name.as_str())).then_some(*level)
+    levels.find_map(|(level, aliases)| {
+        (*level == name || aliases.contains(&name.as_str())).then_some(*level)
     })
 }
 
@@ -262,7 +262,7 @@ mod tests {
             ("off", None),
             ("4", None),
         ] {
-            assert_eq!(LogLevel::of_logger(name), level, "{name}");
+            assert_eq!(LogLevel::parse_kafka_level(name), level, "{name}");
         }
     }
 

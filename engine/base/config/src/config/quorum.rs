@@ -23,7 +23,7 @@ const VOTERS: &str = "controller.quorum.voters";
 /// The cluster ID that Apache Kafka's image uses if `CLUSTER_ID` is not set.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
-const CONTROLLERS: &str = "dynamic quorums are not supported; set controller.quorum.voters instead, as in 1@host:9093,2@host:9093,3@host:9093. For a cluster with certificates, `millctl certs --nodes 0,1,2` generates them and prints the settings";
+const DYNAMIC_QUORUM: &str = "dynamic quorums are not supported; set controller.quorum.voters instead, as in 1@host:9093,2@host:9093,3@host:9093. For a cluster with certificates, `millctl certs --nodes 0,1,2` generates them and prints the settings";
 
 const OTHER_CONTROLLER: &str = "the address is not this node's own, and a broker cannot join a dynamic quorum; list all brokers in controller.quorum.voters, as in 1@host:9093,2@host:9093,3@host:9093, or remove the setting to run a standalone broker";
 
@@ -40,7 +40,7 @@ const PASSWORD_KEYS: &str = "this cluster has no certificates: the brokers deriv
 /// What the quorum settings imply beyond the values of keys.
 pub(super) struct Quorum {
     /// Whether the settings were written for Kafka, where a single node has a cluster ID too.
-    pub(super) is_of_kafka: bool,
+    pub(super) is_written_for_kafka: bool,
     pub(super) derives_peer_keys: bool,
     pub(super) controller_password: Option<Password>,
     pub(super) kafka_cluster_id: Option<String>,
@@ -55,11 +55,11 @@ pub(super) fn resolve(
 ) -> Quorum {
     reject_unsupported(layer, table, report);
     let voters = layer.effective(VOTERS).clone();
-    let is_of_kafka = layer.kafka("process.roles").is_some()
+    let is_written_for_kafka = layer.kafka("process.roles").is_some()
         || voters.origin == Origin::KafkaVariable
         || table.controller.address.is_some();
     let (mut derives_peer_keys, mut password) = (false, None);
-    if is_of_kafka && !is_none(&voters.text) {
+    if is_written_for_kafka && !is_none(&voters.text) {
         if !is_none(&layer.effective("tls.ca.file").text) {
             listen_on_voter_address(layer, table);
         } else if !voters.text.contains(',') {
@@ -86,7 +86,7 @@ pub(super) fn resolve(
     let id = layer.effective("cluster.id");
     let has_kafka_form = !is_none(&id.text) && id.text.parse::<ClusterId>().is_err();
     Quorum {
-        is_of_kafka: is_of_kafka || has_kafka_form,
+        is_written_for_kafka: is_written_for_kafka || has_kafka_form,
         derives_peer_keys,
         controller_password: password,
         kafka_cluster_id: has_kafka_form.then(|| id.text.clone()),
@@ -109,7 +109,7 @@ fn reject_unsupported(layer: &Layer, table: &Table, report: &mut Report) {
         && layer.is_default(VOTERS)
     {
         if is_broker_only || servers.text.contains(',') {
-            report.reject_key(VOTERS, servers.rejected(CONTROLLERS));
+            report.reject_key(VOTERS, servers.rejected(DYNAMIC_QUORUM));
         } else if !can_be_own_controller(&servers.text, table) {
             report.reject_key(VOTERS, servers.rejected(OTHER_CONTROLLER));
         }
@@ -129,18 +129,18 @@ fn can_be_own_controller(address: &str, table: &Table) -> bool {
     {
         return true;
     }
-    let of_controller = [&table.controller.address, &table.controller.advertised];
-    let ports: Vec<u16> = of_controller
+    let controller_addresses = [&table.controller.address, &table.controller.advertised];
+    let ports: Vec<u16> = controller_addresses
         .into_iter()
         .flatten()
         .filter_map(|it| port_of(&it.text))
         .collect();
-    let of_clients = table
+    let client_addresses = table
         .clients
         .iter()
         .flat_map(|it| [&it.address, &it.advertised]);
-    let is_listed = of_clients
-        .chain(of_controller)
+    let is_listed = client_addresses
+        .chain(controller_addresses)
         .flatten()
         .filter_map(|it| advertised_address(&it.text))
         .any(|(local_host, _)| local_host.eq_ignore_ascii_case(&host));
@@ -210,19 +210,24 @@ fn use_controller_listener(layer: &mut Layer, table: &Table) {
     }
     let own_port = own_voter_port(layer);
     if layer.is_default("quic") {
-        let of_voter = own_port.map(|port| layer.effective(VOTERS).with_text(format!(":{port}")));
-        if let Some(address) = table.controller.address.clone().or(of_voter) {
+        let voter_address =
+            own_port.map(|port| layer.effective(VOTERS).with_text(format!(":{port}")));
+        if let Some(address) = table.controller.address.clone().or(voter_address) {
             layer.replace("quic", address);
         }
     }
     if own_port.is_none() && layer.is_default("advertised.quic") {
         let port = port_of(&layer.effective("quic").text);
-        let of_inter_broker = || {
+        let inter_broker_address = || {
             let advertised = table.clients.first()?.advertised.as_ref()?;
             let (host, _) = advertised_address(&advertised.text)?;
             Some(advertised.with_text(host_and_port_text(&host, port?)))
         };
-        let address = table.controller.advertised.clone().or_else(of_inter_broker);
+        let address = table
+            .controller
+            .advertised
+            .clone()
+            .or_else(inter_broker_address);
         if let Some(address) = address.filter(|it| !it.text.starts_with(':')) {
             layer.replace("advertised.quic", address);
         }

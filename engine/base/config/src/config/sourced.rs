@@ -28,7 +28,7 @@ pub(super) enum Origin {
 
 impl Origin {
     /// Returns whether Kafka's images merge this source into `server.properties`.
-    pub(super) fn is_of_kafka(self) -> bool {
+    pub(super) fn is_kafka_source(self) -> bool {
         matches!(self, Self::Image | Self::Properties | Self::KafkaVariable)
     }
 }
@@ -56,7 +56,7 @@ impl SourcedValue {
         }
     }
 
-    /// Returns the same statement with another value.
+    /// Returns the same entry with another value.
     pub(super) fn with_text(&self, text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
@@ -260,7 +260,7 @@ impl Report {
     }
 
     /// Records that the setting `name` has no effect.
-    pub(super) fn explain(&mut self, reason: &'static str, name: &str) {
+    pub(super) fn note_no_effect(&mut self, reason: &'static str, name: &str) {
         let mut groups = self.without_effect.iter_mut();
         match groups.find(|(existing, _)| *existing == reason) {
             Some((_, names)) if names.iter().any(|existing| existing == name) => {}
@@ -269,7 +269,7 @@ impl Report {
         }
     }
 
-    /// Withdraws an earlier [`Self::explain`], because the setting `name` has an effect after all.
+    /// Withdraws an earlier [`Self::note_no_effect`], because the setting `name` has an effect after all.
     pub(super) fn mark_used(&mut self, name: &str) {
         self.without_effect.retain_mut(|(_, names)| {
             names.retain(|existing| existing != name);

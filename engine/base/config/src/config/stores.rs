@@ -213,7 +213,7 @@ pub(super) fn resolve(config: &mut Config, layer: &Layer, report: &mut Report) {
     }
     // Earlier releases start with this setting, so it cannot be an error.
     if enable == Some(true) {
-        report.explain("tiered storage requires remote.storage.url", SYSTEM_ENABLE);
+        report.note_no_effect("tiered storage requires remote.storage.url", SYSTEM_ENABLE);
     }
     for key in ["endpoint", "region", "ca.file", "credentials", "encryption"] {
         let configured = layer.effective(&format!("remote.storage.{key}"));

@@ -31,8 +31,8 @@ fn paths_expand_the_tilde_and_reject_variables() {
     let home = std::env::home_dir().unwrap();
     assert_eq!(path("~/data").unwrap().config.data_dir, home.join("data"));
     assert_eq!(path("./~x").unwrap().config.data_dir, Path::new("./~x"));
-    let rejected = path("$HOME/data").unwrap_err().to_string();
-    assert!(rejected.contains("without variables"), "{rejected}");
+    let error = path("$HOME/data").unwrap_err().to_string();
+    assert!(error.contains("without variables"), "{error}");
 }
 
 #[test]
@@ -45,8 +45,8 @@ fn an_export_interval_of_zero_is_rejected() {
 #[test]
 fn errors_mention_the_unlimited_value() {
     let config = Layers::default().flag("log.retention.ms", "forever");
-    let rejected = config.unwrap().build().unwrap_err().to_string();
-    assert!(rejected.contains("-1 for no limit"), "{rejected}");
+    let error = config.unwrap().build().unwrap_err().to_string();
+    assert!(error.contains("-1 for no limit"), "{error}");
 }
 
 #[test]
@@ -81,11 +81,11 @@ fn every_topic_default_reaches_its_setting() {
 #[test]
 fn dirty_ratio_and_compaction_lags_are_validated() {
     let config = toml("log.cleaner.min.cleanable.ratio = 0.25").unwrap();
-    let ratio = config.build().unwrap().config.topic_defaults();
-    assert_eq!(ratio.min_cleanable_dirty_ratio.to_string(), "0.25");
+    let defaults = config.build().unwrap().config.topic_defaults();
+    assert_eq!(defaults.min_cleanable_dirty_ratio.to_string(), "0.25");
     let inverted = "log.cleaner.min.compaction.lag.ms = 2\nlog.cleaner.max.compaction.lag.ms = 1";
-    let rejected = toml(inverted).unwrap().build().unwrap_err().to_string();
-    assert!(rejected.contains("is above"), "{rejected}");
+    let error = toml(inverted).unwrap().build().unwrap_err().to_string();
+    assert!(error.contains("is above"), "{error}");
 }
 
 #[test]

@@ -115,7 +115,7 @@ impl Period {
 
 impl Setting for Period {
     fn parse(text: &str) -> Result<Self, Expected> {
-        spelling::period(text)
+        spelling::duration(text)
             .map(Self)
             .ok_or("a number of milliseconds, or for example 100us, 30s, 5m, 2h, 7d".into())
     }
@@ -152,11 +152,11 @@ pub struct Minutes(pub NonZeroU32);
 
 impl Setting for Minutes {
     fn parse(text: &str) -> Result<Self, Expected> {
-        const MILLIS: u64 = 60_000;
+        const MILLIS_PER_MINUTE: u64 = 60_000;
         let in_units = || {
             let millis = Period::parse(text).ok()?.as_millis();
-            let minutes = u32::try_from(millis / MILLIS).ok()?;
-            (millis % MILLIS == 0).then_some(minutes)
+            let minutes = u32::try_from(millis / MILLIS_PER_MINUTE).ok()?;
+            (millis % MILLIS_PER_MINUTE == 0).then_some(minutes)
         };
         let minutes = match text.bytes().all(|byte| byte.is_ascii_digit()) {
             true => text.parse().ok(),

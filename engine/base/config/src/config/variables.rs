@@ -84,7 +84,7 @@ pub(super) fn millrace_settings(environment: &BTreeMap<String, String>) -> Vec<S
 
 /// Returns the settings in `KAFKA_` variables. Those with `KAFKA_CFG_` come last, so that they take
 /// precedence.
-pub(super) fn of_kafka(environment: &BTreeMap<String, String>) -> Vec<SourcedValue> {
+pub(super) fn kafka_settings(environment: &BTreeMap<String, String>) -> Vec<SourcedValue> {
     let mut variables: Vec<_> = environment.iter().collect();
     sort::by_key(&mut variables, |(variable, _)| {
         variable.starts_with(BITNAMI_PREFIX)

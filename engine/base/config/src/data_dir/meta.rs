@@ -114,11 +114,11 @@ pub(super) fn next_start(
             Ok(Meta { epoch, ..meta })
         }
         None => {
-            let draw = || {
+            let generate = || {
                 random_cluster_id()
                     .map_err(io_error("read random bytes from", Path::new("getrandom")))
             };
-            let cluster = cluster.map_or_else(draw, Ok)?;
+            let cluster = cluster.map_or_else(generate, Ok)?;
             Ok(Meta {
                 version: FIRST_LAYOUT,
                 cluster_id: cluster.to_string(),

@@ -43,7 +43,7 @@ fn a_clean_shutdown_reports_its_epoch_once() {
     let first = DataDir::open(dir.path(), NODE).unwrap();
     assert_eq!(first.previous_broker_epoch(), Some(NO_LOGS));
     fs::create_dir_all(dir.path().join("logs/of-a-partition")).unwrap();
-    first.mark_clean_of(BrokerEpoch(42)).unwrap();
+    first.mark_clean_with_epoch(BrokerEpoch(42)).unwrap();
     drop(first);
     let second = DataDir::open(dir.path(), NODE).unwrap();
     assert_eq!(second.last_shutdown(), LastShutdown::Clean);
@@ -56,7 +56,7 @@ fn a_clean_shutdown_reports_its_epoch_once() {
     let fourth = DataDir::open(dir.path(), NODE).unwrap();
     assert_eq!(fourth.last_shutdown(), LastShutdown::Clean);
     assert_eq!(fourth.previous_broker_epoch(), None);
-    fourth.mark_clean_of(BrokerEpoch(43)).unwrap();
+    fourth.mark_clean_with_epoch(BrokerEpoch(43)).unwrap();
     drop(fourth);
     fs::remove_dir_all(dir.path().join("logs")).unwrap();
     let emptied = DataDir::open(dir.path(), NODE).unwrap();
@@ -88,11 +88,11 @@ fn a_directory_in_use_names_the_process() {
     let dir = tempfile::tempdir().unwrap();
     DataDir::probe(dir.path()).unwrap();
     let locked = DataDir::open(dir.path(), NODE).unwrap();
-    let rejected = DataDir::open(dir.path(), NODE).unwrap_err();
+    let error = DataDir::open(dir.path(), NODE).unwrap_err();
     let pid = std::process::id();
     assert!(
-        rejected.to_string().contains(&format!("(process {pid})")),
-        "{rejected}"
+        error.to_string().contains(&format!("(process {pid})")),
+        "{error}"
     );
     assert!(matches!(
         DataDir::probe(dir.path()),
@@ -106,8 +106,8 @@ fn a_directory_in_use_names_the_process() {
 fn foreign_files_are_not_modified() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("thesis.tex"), "").unwrap();
-    let rejected = DataDir::open(dir.path(), NODE).unwrap_err();
-    assert!(rejected.to_string().contains("`thesis.tex`"), "{rejected}");
+    let error = DataDir::open(dir.path(), NODE).unwrap_err();
+    assert!(error.to_string().contains("`thesis.tex`"), "{error}");
 }
 
 #[test]

@@ -96,14 +96,14 @@ impl Mount {
         let (before, after) = line.split_once(" - ")?;
         let before: Vec<&str> = before.split(' ').collect();
         let after: Vec<&str> = after.split(' ').collect();
-        let (&[_, _, device, root, point, options, ..], &[kind, _, ref of_block @ ..]) =
+        let (&[_, _, device, root, point, options, ..], &[kind, _, ref superblock_options @ ..]) =
             (before.as_slice(), after.as_slice())
         else {
             return None;
         };
         let options = options
             .split(',')
-            .chain(of_block.iter().flat_map(|list| list.split(',')));
+            .chain(superblock_options.iter().flat_map(|list| list.split(',')));
         Some(Self {
             point: PathBuf::from(unescape(point)),
             root: PathBuf::from(unescape(root)),

@@ -40,7 +40,7 @@ fn locked_memory(host: &Host, config: &Config) -> Check {
     };
     Check::passing(name, found, purpose)
         .at_boot(BootSetting::limit("MEMLOCK", desired.max(PACKAGED_LOCKED)))
-        .unless(
+        .fail_unless(
             limit >= desired,
             format!(
                 "ulimit -l {} (in a systemd unit: LimitMEMLOCK={desired})",

@@ -111,7 +111,7 @@ impl Check {
     }
 
     /// Marks the check as failed unless `passes`.
-    fn unless(self, passes: bool, fix: impl Into<String>) -> Self {
+    fn fail_unless(self, passes: bool, fix: impl Into<String>) -> Self {
         if passes { self } else { self.fail_with(fix) }
     }
 }

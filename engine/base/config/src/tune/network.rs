@@ -34,7 +34,7 @@ fn buffer(host: &Host, name: &'static str, key: &str) -> Check {
             bytes.max(RECOMMENDED_SOCKET_BUFFER),
         ),
     );
-    check.unless(
+    check.fail_unless(
         bytes >= RECOMMENDED_SOCKET_BUFFER,
         format!("sysctl -w net.core.{key}={RECOMMENDED_SOCKET_BUFFER}"),
     )
@@ -56,7 +56,7 @@ fn offload(host: &Host) -> Check {
     let (gso, gro) = (version >= GSO_SINCE, version >= GRO_SINCE);
     let yes_no = |is_supported| if is_supported { "yes" } else { "no" };
     let found = format!("kernel {release}: GSO {}, GRO {}", yes_no(gso), yes_no(gro));
-    Check::passing(name, found, purpose).unless(gso && gro, "run Linux 5.0 or later")
+    Check::passing(name, found, purpose).fail_unless(gso && gro, "run Linux 5.0 or later")
 }
 
 fn backlog(host: &Host) -> Check {

@@ -18,7 +18,7 @@ const FAST_CLOCKS: [&str; 4] = [
 const MIN_INTERRUPTS: u64 = 100_000;
 
 /// The share of device interrupts on one core, in percent, above which they count as unbalanced.
-const ONE_CORES_SHARE: u64 = 90;
+const MAX_CORE_SHARE_PERCENT: u64 = 90;
 
 pub(super) fn check(host: &Host, config: &Config, checks: &mut Vec<Check>) {
     checks.push(cores(host, config));
@@ -40,7 +40,7 @@ fn cores(host: &Host, config: &Config) -> Check {
     let shards = usize::from(config.cores.shards(cores.len()).get());
     let found = format!("{shards} shards on {} cores", cores.len());
     let check = Check::passing(name, found, purpose);
-    check.unless(
+    check.fail_unless(
         shards <= cores.len(),
         "--cores all, or give the process more cores",
     )
@@ -55,7 +55,7 @@ fn quota(host: &Host) -> Check {
         return Check::unknown(name, "no cpu.max at the root of the cgroup", purpose);
     };
     let check = Check::passing(name, format!("cpu.max is {text}"), purpose);
-    check.unless(
+    check.fail_unless(
         text.starts_with("max"),
         "echo max > /sys/fs/cgroup/cpu.max (docker: leave --cpus out, use --cpuset-cpus)",
     )
@@ -95,7 +95,7 @@ fn governor(host: &Host) -> Check {
     let files = format!("{CPUS}/cpu*/cpufreq/scaling_governor");
     let check = Check::passing(name, governors.join(", "), purpose)
         .at_boot(BootSetting::sysfs(&files, "performance"));
-    check.unless(
+    check.fail_unless(
         governors == ["performance"],
         "cpupower frequency-set -g performance",
     )
@@ -118,7 +118,7 @@ fn clock(host: &Host) -> Check {
         Some(fast_source) => format!("echo {fast_source} > {CLOCKS}/current_clocksource"),
         None => format!("none of `{available}` is fast; see dmesg for why the TSC was refused"),
     };
-    let check = Check::passing(name, &source, purpose).unless(is_fast, fix);
+    let check = Check::passing(name, &source, purpose).fail_unless(is_fast, fix);
     match is_fast.then_some(source.as_str()).or(fast_source) {
         Some(fast) => check.at_boot(BootSetting::sysfs(
             &format!("{CLOCKS}/current_clocksource"),
@@ -168,8 +168,8 @@ fn interrupts(host: &Host) -> Check {
     };
     let share = (max * 100).checked_div(sum).unwrap_or(0);
     let found = format!("{sum} device interrupts, {share} % of them on one of {cores} cores");
-    let is_spread = cores == 1 || sum < MIN_INTERRUPTS || share <= ONE_CORES_SHARE;
-    Check::passing(name, found, purpose).unless(
+    let is_spread = cores == 1 || sum < MIN_INTERRUPTS || share <= MAX_CORE_SHARE_PERCENT;
+    Check::passing(name, found, purpose).fail_unless(
         is_spread,
         format!("echo CORE > /proc/irq/{irq}/smp_affinity_list, another core for each queue; or start irqbalance"),
     )

@@ -45,7 +45,7 @@ fn file_system(mount: Option<&Mount>, directory: &Path) -> Check {
         return Check::unknown(name, NO_MOUNT, purpose);
     };
     let found = format!("{} on {}", mount.kind, mount.point.display());
-    Check::passing(name, found, purpose).unless(
+    Check::passing(name, found, purpose).fail_unless(
         GOOD_FILE_SYSTEMS.contains(&mount.kind.as_str()),
         format!(
             "mkfs.xfs a device for {}, and mount it there",
@@ -106,7 +106,7 @@ fn alignment(host: &Host, queue: Option<&str>) -> Check {
     match size {
         None => Check::unknown(name, NO_DEVICE, purpose),
         Some(size) => Check::passing(name, format!("logical blocks of {size} bytes"), purpose)
-            .unless(
+            .fail_unless(
                 size <= BLOCK,
                 "format the device with blocks of 4096 bytes or less (nvme format)",
             ),
@@ -136,7 +136,7 @@ fn scheduler(host: &Host, queue: Option<&str>) -> Check {
         false => chosen.clone(),
     };
     let check = Check::passing(name, found, purpose)
-        .unless(chosen == desired, format!("echo {desired} > {file}"));
+        .fail_unless(chosen == desired, format!("echo {desired} > {file}"));
     match udev_match(host, queue) {
         Some(disk) => check.at_boot(BootSetting::scheduler(&disk, desired)),
         None => check,
@@ -198,7 +198,7 @@ fn io_uring(host: &Host) -> Check {
             format!("kernel.io_uring_disabled is {level}"),
             purpose,
         )
-        .unless(level == 0, "sysctl -w kernel.io_uring_disabled=0"),
+        .fail_unless(level == 0, "sysctl -w kernel.io_uring_disabled=0"),
     }
 }
 
@@ -218,7 +218,7 @@ fn open_files(host: &Host, config: &Config) -> Check {
             "NOFILE",
             desired.max(PACKAGED_OPEN_FILES),
         ))
-        .unless(
+        .fail_unless(
             limit >= desired,
             format!("ulimit -n {desired} (in a systemd unit: LimitNOFILE={desired})"),
         )

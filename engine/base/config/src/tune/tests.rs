@@ -73,19 +73,19 @@ struct FakeHost {
 impl FakeHost {
     /// Returns a tuned host with these files changed. `None` removes a file.
     fn with_files(changes: &[(&str, Option<&str>)]) -> Self {
-        let created = Self {
+        let host = Self {
             directory: tempfile::tempdir().unwrap(),
         };
         for (path, text) in TUNED_HOST {
-            created.write(path, text);
+            host.write(path, text);
         }
         for (path, text) in changes {
             match text {
-                Some(text) => created.write(path, text),
-                None => fs::remove_file(created.directory.path().join(path)).unwrap(),
+                Some(text) => host.write(path, text),
+                None => fs::remove_file(host.directory.path().join(path)).unwrap(),
             }
         }
-        created
+        host
     }
 
     fn write(&self, path: &str, text: &str) {

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use super::files::Files;
 use crate::doorbell::Doorbell;
-use crate::home::ShardRuntime;
 use crate::operation::Request;
+use crate::shard_runtime::ShardRuntime;
 
 /// Maximum events per wait.
-const EVENTS: usize = 256;
+const MAX_EVENTS: usize = 256;
 
 /// The epoll token of the doorbell.
 const DOORBELL: u64 = u64::MAX;
@@ -26,7 +26,7 @@ pub(crate) struct Epoll {
     /// Incremented on every registration.
     generation: Cell<u32>,
     events: RefCell<Vec<libc::epoll_event>>,
-    done: RefCell<Vec<(usize, i32)>>,
+    completions: RefCell<Vec<(usize, i32)>>,
     files: Files,
     /// Whether `epoll_pwait2`, with its nanosecond timeout, is available.
     has_pwait2: Cell<bool>,
@@ -35,7 +35,7 @@ pub(crate) struct Epoll {
 /// The operations that wait for one descriptor.
 #[derive(Clone, Debug, Default)]
 struct Socket {
-    waiting: Vec<(usize, c_short)>,
+    waiters: Vec<(usize, c_short)>,
     /// The generation of the latest registration. Older events belong to a previous user of this
     /// descriptor number: a connection that moved to another shard can produce events until it
     /// closes.
@@ -45,7 +45,7 @@ struct Socket {
 
 impl Socket {
     fn interest(&self) -> u32 {
-        let events = self.waiting.iter().map(|(_, events)| *events);
+        let events = self.waiters.iter().map(|(_, events)| *events);
         events.fold(0, |mask, events| mask | u32::from(events.cast_unsigned()))
     }
 }
@@ -62,8 +62,8 @@ impl Epoll {
             epoll: unsafe { OwnedFd::from_raw_fd(epoll) },
             sockets: RefCell::default(),
             generation: Cell::default(),
-            events: RefCell::new(Vec::with_capacity(EVENTS)),
-            done: RefCell::default(),
+            events: RefCell::new(Vec::with_capacity(MAX_EVENTS)),
+            completions: RefCell::default(),
             files: Files::new(),
             has_pwait2: Cell::new(true),
         };
@@ -81,9 +81,9 @@ impl Epoll {
         operation: c_int,
         descriptor: RawFd,
         events: u32,
-        mark: u64,
+        token: u64,
     ) -> io::Result<()> {
-        let mut event = libc::epoll_event { events, u64: mark };
+        let mut event = libc::epoll_event { events, u64: token };
         let epoll = self.epoll.as_raw_fd();
         // SAFETY: the pointer refers to one valid event.
         match unsafe { libc::epoll_ctl(epoll, operation, descriptor, &raw mut event) } {
@@ -110,13 +110,13 @@ impl Epoll {
     fn wait_for(&self, descriptor: RawFd, key: usize, events: c_short) {
         let mut sockets = self.sockets.borrow_mut();
         let Ok(at) = usize::try_from(descriptor) else {
-            self.done.borrow_mut().push((key, -libc::EBADF));
+            self.completions.borrow_mut().push((key, -libc::EBADF));
             return;
         };
         if at >= sockets.len() {
             sockets.resize(at + 1, Socket::default());
         }
-        sockets[at].waiting.push((key, events));
+        sockets[at].waiters.push((key, events));
         self.watch(descriptor, &mut sockets[at]);
     }
 
@@ -124,9 +124,9 @@ impl Epoll {
     fn watch(&self, descriptor: RawFd, socket: &mut Socket) {
         self.generation.set(self.generation.get().wrapping_add(1));
         socket.generation = self.generation.get();
-        let mark = u64::from(socket.generation) << 32 | u64::from(descriptor.cast_unsigned());
+        let token = u64::from(socket.generation) << 32 | u64::from(descriptor.cast_unsigned());
         let events = socket.interest() | libc::EPOLLONESHOT as u32;
-        let change = |operation| self.control(operation, descriptor, events, mark);
+        let change = |operation| self.control(operation, descriptor, events, token);
         let (first, second) = match socket.is_registered {
             true => (libc::EPOLL_CTL_MOD, libc::EPOLL_CTL_ADD),
             false => (libc::EPOLL_CTL_ADD, libc::EPOLL_CTL_MOD),
@@ -140,8 +140,8 @@ impl Epoll {
         socket.is_registered = changed.is_ok();
         if changed.is_err() {
             // Report it as ready: errors surface on use, and a regular file is always ready.
-            let waiting = socket.waiting.drain(..).map(|(key, _)| (key, 0));
-            self.done.borrow_mut().extend(waiting);
+            let waiting = socket.waiters.drain(..).map(|(key, _)| (key, 0));
+            self.completions.borrow_mut().extend(waiting);
         }
     }
 
@@ -152,31 +152,31 @@ impl Epoll {
         let Some(socket) = at.and_then(|at| sockets.get_mut(at)) else {
             return false;
         };
-        let before = socket.waiting.len();
-        socket.waiting.retain(|(waiting, _)| *waiting != key);
-        socket.waiting.len() < before
+        let before = socket.waiters.len();
+        socket.waiters.retain(|(waiting, _)| *waiting != key);
+        socket.waiters.len() < before
     }
 
     /// Collects the file operations that the threads have completed.
     pub(super) fn collect_files(&self) {
-        self.files.collect(&mut self.done.borrow_mut());
+        self.files.collect(&mut self.completions.borrow_mut());
     }
 
     /// Takes the completions since the last call.
     pub(super) fn take_completions(&self) -> Vec<(usize, i32)> {
-        self.done.take()
+        self.completions.take()
     }
 
     /// Returns the emptied list of [`Self::take_completions`], so that its memory is used again.
     pub(super) fn recycle_completions(&self, emptied: Vec<(usize, i32)>) {
-        let mut done = self.done.borrow_mut();
+        let mut done = self.completions.borrow_mut();
         if done.is_empty() {
             *done = emptied;
         }
     }
 
     pub(super) fn has_completions(&self) -> bool {
-        !self.done.borrow().is_empty()
+        !self.completions.borrow().is_empty()
     }
 
     /// Waits for events, up to `time` or indefinitely. Returns whether there were any.
@@ -187,15 +187,15 @@ impl Epoll {
         for event in events.drain(..) {
             match event.u64 {
                 DOORBELL => doorbell.drain(),
-                mark => self.is_ready(mark, event.events),
+                token => self.handle_event(token, event.events),
             }
         }
         has_events
     }
 
-    fn is_ready(&self, mark: u64, events: u32) {
+    fn handle_event(&self, token: u64, events: u32) {
         // The token holds the generation in its upper half and the descriptor in its lower half.
-        let (generation, at) = ((mark >> 32) as u32, (mark as u32) as usize);
+        let (generation, at) = ((token >> 32) as u32, (token as u32) as usize);
         let mut sockets = self.sockets.borrow_mut();
         let Some(socket) = sockets.get_mut(at) else {
             return;
@@ -206,13 +206,13 @@ impl Epoll {
         let is_closed = events & (libc::EPOLLHUP | libc::EPOLLERR) as u32 != 0;
         let is_met =
             |interest: c_short| is_closed || events & u32::from(interest.cast_unsigned()) != 0;
-        let mut done = self.done.borrow_mut();
+        let mut done = self.completions.borrow_mut();
         let ready = socket
-            .waiting
+            .waiters
             .extract_if(.., |(_, interest)| is_met(*interest));
         done.extend(ready.map(|(key, _)| (key, 0)));
         drop(done);
-        if !socket.waiting.is_empty() {
+        if !socket.waiters.is_empty() {
             self.watch(at as RawFd, socket);
         }
     }
@@ -236,7 +236,7 @@ impl Epoll {
     }
 
     fn wait_millis(&self, events: &mut Vec<libc::epoll_event>, millis: c_int) -> c_int {
-        let (epoll, max_events) = (self.epoll.as_raw_fd(), EVENTS as c_int);
+        let (epoll, max_events) = (self.epoll.as_raw_fd(), MAX_EVENTS as c_int);
         // SAFETY: the buffer has capacity for `max_events` events.
         unsafe { libc::epoll_wait(epoll, events.as_mut_ptr(), max_events, millis) }
     }
@@ -246,7 +246,7 @@ impl Epoll {
     fn wait_nanos(&self, events: &mut Vec<libc::epoll_event>, time: &libc::timespec) -> c_int {
         let epoll = self.epoll.as_raw_fd();
         if self.has_pwait2.get() {
-            let (call, max_events) = (libc::SYS_epoll_pwait2, EVENTS as c_int);
+            let (call, max_events) = (libc::SYS_epoll_pwait2, MAX_EVENTS as c_int);
             let no_sigmask = ptr::null::<libc::sigset_t>();
             // SAFETY: the buffer has capacity for `max_events` events, and `time` outlives the call.
             let count = unsafe {
@@ -260,8 +260,8 @@ impl Epoll {
                     0,
                 )
             };
-            let rejected = io::Error::last_os_error().raw_os_error();
-            if count >= 0 || !matches!(rejected, Some(libc::ENOSYS | libc::EPERM)) {
+            let errno = io::Error::last_os_error().raw_os_error();
+            if count >= 0 || !matches!(errno, Some(libc::ENOSYS | libc::EPERM)) {
                 return count as c_int;
             }
             // The kernel is older than Linux 5.11, or a system call filter denies the call.
@@ -278,7 +278,7 @@ impl Epoll {
     }
 
     /// Waits at shutdown until the threads have returned all buffers.
-    pub(crate) fn end(&self, runtime: &ShardRuntime) {
+    pub(crate) fn shut_down(&self, runtime: &ShardRuntime) {
         const POLL_TIMEOUT: Duration = Duration::from_micros(100);
         loop {
             self.collect_files();

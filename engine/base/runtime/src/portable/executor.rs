@@ -16,8 +16,8 @@ use slab::Slab;
 use super::epoll::Epoll;
 use super::queues::Queues;
 use crate::doorbell::{Doorbell, current_thread_id};
-use crate::home::{self, Backend, ShardRuntime};
-use crate::spin::Spinning;
+use crate::shard_runtime::{self, Backend, ShardRuntime};
+use crate::spin::SpinState;
 use crate::task::Class;
 
 pub(crate) type Task<T> = async_task::Task<T>;
@@ -26,7 +26,7 @@ pub(crate) type Task<T> = async_task::Task<T>;
 const TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// Maximum task polls between two such checks.
-const POLLS: usize = 64;
+const MAX_POLLS: usize = 64;
 
 thread_local! {
     static TASKS: RefCell<Option<Rc<Tasks>>> = const { RefCell::new(None) };
@@ -37,17 +37,17 @@ struct Tasks {
     queues: RefCell<Queues>,
     /// A waker for each live task, used to drop the tasks at shutdown.
     alive: RefCell<Slab<Waker>>,
-    woken: Arc<Woken>,
+    woken: Arc<WokenTasks>,
 }
 
 /// Tasks that other threads have woken.
-struct Woken {
+struct WokenTasks {
     shard: usize,
     tasks: Mutex<Vec<(Class, Runnable)>>,
     doorbell: Arc<Doorbell>,
 }
 
-impl Woken {
+impl WokenTasks {
     /// Schedules a task to run.
     fn schedule(&self, class: Class, task: Runnable) {
         if current_thread_id() == self.shard {
@@ -79,7 +79,7 @@ pub(crate) fn spawn<T: 'static>(class: Class, task: impl Future<Output = T> + 's
     let entry = alive.vacant_entry();
     let guard = TaskGuard(Rc::clone(&tasks), entry.key());
     let task = async move {
-        let _ends = guard;
+        let _guard = guard;
         task.await
     };
     let woken = Arc::clone(&tasks.woken);
@@ -106,7 +106,7 @@ impl Tasks {
         Rc::new(Self {
             queues: RefCell::default(),
             alive: RefCell::default(),
-            woken: Arc::new(Woken {
+            woken: Arc::new(WokenTasks {
                 shard: current_thread_id(),
                 tasks: Mutex::default(),
                 doorbell: Arc::clone(doorbell),
@@ -118,19 +118,19 @@ impl Tasks {
     fn run(&self, runtime: &ShardRuntime) {
         let mut last = Instant::now();
         let (until, mut ran) = (last + TIME_SLICE, Duration::ZERO);
-        for _ in 0..POLLS {
+        for _ in 0..MAX_POLLS {
             let next = self.queues.borrow_mut().pop();
             let Some((class, task)) = next else { break };
             task.run();
             let now = Instant::now();
             let elapsed = now - last;
-            self.queues.borrow_mut().ran(class, elapsed);
+            self.queues.borrow_mut().charge(class, elapsed);
             (last, ran) = (now, ran + elapsed);
             if now >= until {
                 break;
             }
         }
-        runtime.count(|stats| stats.ran += ran);
+        runtime.count(|stats| stats.run_time += ran);
     }
 
     fn take_woken(&self) {
@@ -142,7 +142,7 @@ impl Tasks {
     }
 
     /// Drops all tasks, including waiting ones.
-    fn end(&self) {
+    fn drop_all(&self) {
         loop {
             let alive = self.alive.borrow();
             let wakers: Vec<Waker> = alive.iter().map(|(_, waker)| waker.clone()).collect();
@@ -161,24 +161,24 @@ impl Tasks {
 }
 
 /// Drops all tasks when the loop exits, also on a panic.
-struct Running(Rc<Tasks>);
+struct ShutdownGuard(Rc<Tasks>);
 
-impl Drop for Running {
+impl Drop for ShutdownGuard {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.drop_all();
         let last = TASKS.take();
         drop(last);
     }
 }
 
 /// The waker of the shard's main future.
-struct Main {
+struct MainWaker {
     is_woken: AtomicBool,
     shard: usize,
     doorbell: Arc<Doorbell>,
 }
 
-impl Wake for Main {
+impl Wake for MainWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -195,11 +195,11 @@ impl Wake for Main {
 pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
     let runtime = ShardRuntime::new(|doorbell| Ok(Backend::Portable(Epoll::new(doorbell)?)))?;
     let runtime = Rc::new(runtime);
-    let _installed = home::install(&runtime);
+    let _installed = shard_runtime::install(&runtime);
     let tasks = Tasks::new(&runtime.doorbell);
     TASKS.set(Some(Rc::clone(&tasks)));
-    let _running = Running(Rc::clone(&tasks));
-    let main = Arc::new(Main {
+    let _shutdown = ShutdownGuard(Rc::clone(&tasks));
+    let main = Arc::new(MainWaker {
         is_woken: AtomicBool::new(true),
         shard: current_thread_id(),
         doorbell: Arc::clone(&runtime.doorbell),
@@ -207,7 +207,7 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
     let waker = Waker::from(Arc::clone(&main));
     let mut cx = Context::from_waker(&waker);
     let mut future = pin!(future);
-    let mut spinning = Spinning::default();
+    let mut spin_state = SpinState::default();
     loop {
         if main.is_woken.swap(false, Ordering::SeqCst)
             && let Poll::Ready(outcome) = future.as_mut().poll(&mut cx)
@@ -216,20 +216,20 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
         }
         tasks.run(&runtime);
         let can_run = main.is_woken.load(Ordering::SeqCst) || !tasks.queues.borrow().is_empty();
-        poll_events(&runtime, &tasks, &mut spinning, can_run);
+        poll_events(&runtime, &tasks, &mut spin_state, can_run);
     }
 }
 
 /// Wakes the tasks whose events have occurred. Unless `can_run`, first sleeps until there is an
 /// event.
-fn poll_events(runtime: &ShardRuntime, tasks: &Tasks, spinning: &mut Spinning, can_run: bool) {
+fn poll_events(runtime: &ShardRuntime, tasks: &Tasks, spin_state: &mut SpinState, can_run: bool) {
     let Backend::Portable(epoll) = &runtime.backend else {
         unreachable!("this event loop uses epoll");
     };
     if can_run || runtime.is_turn_awaited() || epoll.has_completions() {
         epoll.wait(&runtime.doorbell, Some(Duration::ZERO));
     } else {
-        wait(runtime, epoll, spinning);
+        wait(runtime, epoll, spin_state);
     }
     if runtime.doorbell.take_rung() {
         tasks.take_woken();
@@ -242,16 +242,16 @@ fn poll_events(runtime: &ShardRuntime, tasks: &Tasks, spinning: &mut Spinning, c
 }
 
 /// Waits for sockets, files, timers and other threads while no task is ready.
-fn wait(runtime: &ShardRuntime, epoll: &Epoll, spinning: &mut Spinning) {
+fn wait(runtime: &ShardRuntime, epoll: &Epoll, spin_state: &mut SpinState) {
     let now = Instant::now();
     let next = runtime.timers().next();
     match runtime.awake_until(now) {
-        Some(awake_until) if spinning.may_begin(now) => {
+        Some(awake_until) if spin_state.may_spin(now) => {
             let until = next.map_or(awake_until, |next| next.min(awake_until));
             let has_events = || {
                 epoll.wait(&runtime.doorbell, Some(Duration::ZERO)) || runtime.doorbell.is_rung()
             };
-            spinning.spin(now, until, has_events);
+            spin_state.spin(now, until, has_events);
         }
         _ => {
             let time = next.map(|next| next.saturating_duration_since(now));
@@ -260,7 +260,7 @@ fn wait(runtime: &ShardRuntime, epoll: &Epoll, spinning: &mut Spinning) {
             });
         }
     }
-    runtime.count(|stats| stats.waited += now.elapsed());
+    runtime.count(|stats| stats.wait_time += now.elapsed());
 }
 
 /// Runs a shard on its own thread, pinned to `core` if given.

@@ -13,7 +13,7 @@ type Results = Vec<(usize, i32)>;
 #[derive(Debug)]
 pub(super) struct Files {
     threads: Pool,
-    done: Arc<Mutex<Results>>,
+    completions: Arc<Mutex<Results>>,
 }
 
 /// A request that is passed to a pool thread.
@@ -33,14 +33,14 @@ impl Files {
     pub(super) fn new() -> Self {
         Self {
             threads: Pool::new(FILE_THREADS),
-            done: Arc::default(),
+            completions: Arc::default(),
         }
     }
 
     /// Starts an operation and rings the doorbell when it completes.
     pub(super) fn begin(&self, key: usize, request: Request, doorbell: &Arc<Doorbell>) {
         let (done, doorbell, sent) = (
-            Arc::clone(&self.done),
+            Arc::clone(&self.completions),
             Arc::clone(doorbell),
             SendRequest(request),
         );
@@ -63,7 +63,10 @@ impl Files {
 
     /// Moves the completed operations to `results`.
     pub(super) fn collect(&self, results: &mut Results) {
-        let mut done = self.done.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut done = self
+            .completions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         results.append(&mut done);
     }
 }

@@ -19,7 +19,7 @@ struct Queue {
     /// The run time of the queue's tasks, divided by its shares.
     weighted_runtime: u64,
     /// Tasks that were ready when the current turn began and have not run yet.
-    left: usize,
+    remaining_in_turn: usize,
 }
 
 impl Queues {
@@ -43,12 +43,12 @@ impl Queues {
         let busy = busy.filter(|class| !self.queues[class.index()].ready.is_empty());
         let class = busy.min_by_key(|class| self.queues[class.index()].weighted_runtime)?;
         let queue = &mut self.queues[class.index()];
-        queue.left = queue.left.saturating_sub(1);
+        queue.remaining_in_turn = queue.remaining_in_turn.saturating_sub(1);
         queue.ready.pop_front().map(|task| (class, task))
     }
 
     /// Charges run time to `class`.
-    pub(super) fn ran(&mut self, class: Class, time: Duration) {
+    pub(super) fn charge(&mut self, class: Class, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         // Charge at least a nanosecond, so that no poll is free.
         let weighted = nanos.max(1) * 1000 / class.shares() as u64;
@@ -62,10 +62,10 @@ impl Queues {
     /// Returns whether all tasks that were ready at the start of the turn have run. If so, starts a
     /// new turn.
     pub(super) fn end_turn(&mut self) -> bool {
-        let is_over = self.queues.iter().all(|queue| queue.left == 0);
+        let is_over = self.queues.iter().all(|queue| queue.remaining_in_turn == 0);
         if is_over {
             for queue in &mut self.queues {
-                queue.left = queue.ready.len();
+                queue.remaining_in_turn = queue.ready.len();
             }
         }
         is_over

@@ -11,9 +11,9 @@ use crate::pool::Job;
 
 /// The pending jobs, ordered by completion time and sequence number.
 #[derive(Default)]
-pub(super) struct Jobs(RefCell<BTreeMap<(Moment, u64), Waiting>>);
+pub(super) struct Jobs(RefCell<BTreeMap<(Moment, u64), PendingJob>>);
 
-struct Waiting {
+struct PendingJob {
     shard: Rc<Site>,
     job: Job,
 }
@@ -23,9 +23,9 @@ impl Jobs {
         let shared = &shard.shared;
         let at = shared.now().after(shared.random_streams.job_time());
         let shard = Rc::clone(shard);
-        let waiting = Waiting { shard, job };
-        let number = waiting.shard.shared.number();
-        self.0.borrow_mut().insert((at, number), waiting);
+        let pending = PendingJob { shard, job };
+        let number = pending.shard.shared.number();
+        self.0.borrow_mut().insert((at, number), pending);
     }
 
     pub(super) fn next(&self) -> Option<Moment> {
@@ -37,7 +37,7 @@ impl Jobs {
     pub(super) fn run_due(&self, now: Moment) {
         while self.next().is_some_and(|next| next <= now) {
             let first = self.0.borrow_mut().pop_first();
-            first.into_iter().for_each(|(_, waiting)| waiting.run());
+            first.into_iter().for_each(|(_, pending)| pending.run());
         }
     }
 
@@ -48,27 +48,27 @@ impl Jobs {
     }
 
     /// Drops the pending jobs of a process, whose threads end with it.
-    pub(super) fn end(&self, process: ProcessId) {
-        let is_in_process = |job: &mut Waiting| job.shard.site_id.process == process;
+    pub(super) fn drop_jobs_of(&self, process: ProcessId) {
+        let is_in_process = |job: &mut PendingJob| job.shard.site_id.process == process;
         let mut jobs = self.0.borrow_mut();
         let ended: Vec<_> = jobs.extract_if(.., |_, job| is_in_process(job)).collect();
         drop(jobs);
-        ended.into_iter().for_each(|(_, waiting)| waiting.end());
+        ended.into_iter().for_each(|(_, pending)| pending.discard());
     }
 }
 
-impl Waiting {
+impl PendingJob {
     /// Runs the job as if on a separate thread that has no runtime.
     fn run(self) {
         self.shard.trace(Event::Job);
-        let no_home = Cell::new(None);
-        let _guard = self.shard.for_blocking_thread().enter(&no_home);
+        let no_runtime = Cell::new(None);
+        let _guard = self.shard.for_blocking_thread().enter(&no_runtime);
         (self.job)();
     }
 
-    fn end(self) {
-        let no_home = Cell::new(None);
-        let _guard = self.shard.for_blocking_thread().enter(&no_home);
+    fn discard(self) {
+        let no_runtime = Cell::new(None);
+        let _guard = self.shard.for_blocking_thread().enter(&no_runtime);
         drop(self.job);
     }
 }

@@ -59,7 +59,7 @@ pub type Counts = [u64; Cost::ALL.len()];
 
 // These have no destructors, so that an allocator can use them.
 thread_local! {
-    static BELOW: Cell<u32> = const { Cell::new(0) };
+    static COUNTED_PROCESS_END: Cell<u32> = const { Cell::new(0) };
     static RUNNING: Cell<Option<SiteId>> = const { Cell::new(None) };
     static COUNTS: [Cell<u64>; Cost::ALL.len()] = const { [const { Cell::new(0) }; _] };
 }
@@ -67,13 +67,13 @@ thread_local! {
 /// Starts counting from zero, for the processes with IDs below `end`.
 pub fn start(end: ProcessId) {
     let _ = stop();
-    BELOW.set(end.0);
+    COUNTED_PROCESS_END.set(end.0);
 }
 
 /// Stops counting and returns the counts.
 #[must_use]
 pub fn stop() -> Counts {
-    BELOW.set(0);
+    COUNTED_PROCESS_END.set(0);
     COUNTS.with(|counts| counts.each_ref().map(Cell::take))
 }
 
@@ -99,7 +99,7 @@ pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
 
 /// Runs one poll of a task at `site_id`.
 pub(super) fn poll(site_id: SiteId, run: impl FnOnce()) {
-    RUNNING.set((site_id.process.0 < BELOW.get()).then_some(site_id));
+    RUNNING.set((site_id.process.0 < COUNTED_PROCESS_END.get()).then_some(site_id));
     count(Cost::Poll);
     run();
     RUNNING.set(None);

@@ -35,14 +35,14 @@ impl FaultPoints {
     }
 
     /// Records an arrival and returns its delay, or `None` if the fault point is disabled.
-    pub(super) fn begin(
+    pub(super) fn record_hit(
         &self,
         fault_point: FaultPointHit,
-        draws: &RandomStreams,
+        random_streams: &RandomStreams,
     ) -> Option<Duration> {
         let max_delay = *self.max_delay.borrow().get(fault_point.name)?;
         self.pending_hits.borrow_mut().push_back(fault_point);
-        Some(draws.delay(max_delay))
+        Some(random_streams.delay(max_delay))
     }
 
     pub(super) fn take(&self) -> Option<FaultPointHit> {

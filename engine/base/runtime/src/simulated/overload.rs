@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::clock::Moment;
-use super::ready::Ready;
+use super::ready::ReadyTask;
 use super::site::{ProcessId, Shared};
 
 /// The degree of overload of a process.
@@ -23,14 +23,14 @@ pub struct Overload {
 
 /// The overloaded processes and their delayed tasks.
 #[derive(Default)]
-pub(super) struct LateTasks {
+pub(super) struct DelayedTasks {
     /// Each process's overload, with a salt that selects the delayed tasks.
     overloads: RefCell<BTreeMap<ProcessId, (Overload, u64)>>,
     /// The delayed tasks, ordered by release time and task number.
-    waiting: RefCell<BTreeMap<(Moment, u64), Ready>>,
+    waiting: RefCell<BTreeMap<(Moment, u64), ReadyTask>>,
 }
 
-impl LateTasks {
+impl DelayedTasks {
     pub(super) fn set(&self, shared: &Shared, process: ProcessId, overload: Option<Overload>) {
         let mut overloads = self.overloads.borrow_mut();
         match overload {
@@ -40,7 +40,7 @@ impl LateTasks {
     }
 
     /// Delays the task, or returns it if it should run now.
-    pub(super) fn hold(&self, shared: &Shared, mut ready: Ready) -> Option<Ready> {
+    pub(super) fn delay(&self, shared: &Shared, mut ready: ReadyTask) -> Option<ReadyTask> {
         let overloads = self.overloads.borrow();
         let Some((overload, salt)) = overloads.get(&ready.site_id.process) else {
             return Some(ready);

@@ -8,14 +8,14 @@ use super::site::SiteId;
 use crate::doorbell::current_thread_id;
 
 /// A task that is ready to run.
-pub(super) struct Ready {
+pub(super) struct ReadyTask {
     pub(super) site_id: SiteId,
     pub(super) task: u64,
     pub(super) runnable: Runnable,
     /// Whether the task has already served an overload delay.
     pub(super) has_waited: bool,
     /// The number of tasks that became ready before it.
-    before: u64,
+    sequence: u64,
 }
 
 /// The set of ready tasks. It must be `Sync` because wakers hold it.
@@ -26,10 +26,10 @@ pub(super) struct ReadyTasks {
 
 #[derive(Default)]
 struct State {
-    tasks: Vec<Ready>,
+    tasks: Vec<ReadyTask>,
     /// The number of tasks that have ever become ready.
     count: u64,
-    is_disturbed: bool,
+    has_foreign_wake: bool,
 }
 
 impl ReadyTasks {
@@ -47,15 +47,15 @@ impl ReadyTasks {
 
     pub(super) fn push(&self, site_id: SiteId, task: u64, runnable: Runnable) {
         let mut state = self.state();
-        let before = state.count;
+        let sequence = state.count;
         state.count += 1;
-        state.is_disturbed |= current_thread_id() != self.thread;
-        state.tasks.push(Ready {
+        state.has_foreign_wake |= current_thread_id() != self.thread;
+        state.tasks.push(ReadyTask {
             site_id,
             task,
             runnable,
             has_waited: false,
-            before,
+            sequence,
         });
     }
 
@@ -63,18 +63,18 @@ impl ReadyTasks {
     ///
     /// # Panics
     /// If another thread has woken a task.
-    pub(super) fn take(&self, choose: impl FnOnce(usize) -> usize) -> Option<Ready> {
+    pub(super) fn take(&self, choose: impl FnOnce(usize) -> usize) -> Option<ReadyTask> {
         let mut state = self.state();
         assert!(
-            !state.is_disturbed,
+            !state.has_foreign_wake,
             "another thread woke a simulated task, so the run is not reproducible from its seed"
         );
         let count = state.tasks.len();
         (count > 0).then(|| state.tasks.swap_remove(choose(count)))
     }
 
-    /// Removes the tasks whose place matches `filter`.
-    pub(super) fn take_all(&self, filter: impl Fn(SiteId) -> bool) -> Vec<Ready> {
+    /// Removes the tasks whose site matches `filter`.
+    pub(super) fn take_all(&self, filter: impl Fn(SiteId) -> bool) -> Vec<ReadyTask> {
         let mut state = self.state();
         state
             .tasks
@@ -83,16 +83,16 @@ impl ReadyTasks {
     }
 
     /// Reinserts tasks that were removed.
-    pub(super) fn reinsert(&self, tasks: impl IntoIterator<Item = Ready>) {
+    pub(super) fn reinsert(&self, tasks: impl IntoIterator<Item = ReadyTask>) {
         self.state().tasks.extend(tasks);
     }
 
     /// Removes all tasks of one shard.
-    pub(super) fn take_all_of(&self, site_id: SiteId) -> Vec<Ready> {
+    pub(super) fn take_all_of(&self, site_id: SiteId) -> Vec<ReadyTask> {
         self.take_all(|candidate| candidate == site_id)
     }
 
-    pub(super) fn are_none(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.state().tasks.is_empty()
     }
 
@@ -104,7 +104,7 @@ impl ReadyTasks {
     /// Returns whether any of the first `count` tasks to become ready still waits on this shard.
     pub(super) fn any_of_first(&self, count: u64, site_id: SiteId) -> bool {
         let state = self.state();
-        let mut of_shard = state.tasks.iter().filter(|ready| ready.site_id == site_id);
-        of_shard.any(|ready| ready.before < count)
+        let mut shard_tasks = state.tasks.iter().filter(|ready| ready.site_id == site_id);
+        shard_tasks.any(|ready| ready.sequence < count)
     }
 }

@@ -7,11 +7,11 @@ use std::time::Instant;
 
 use super::clock::Moment;
 use super::counts;
-use super::ready::Ready;
+use super::ready::ReadyTask;
 use super::site::Site;
 use super::tasks::Tasks;
 use super::trace::Event;
-use crate::home::{Backend, Current, ShardRuntime};
+use crate::shard_runtime::{Backend, Current, ShardRuntime};
 
 /// The tasks, timers and runtime state of a simulated shard.
 pub(super) struct Shard {
@@ -28,12 +28,12 @@ pub(super) struct Shard {
     /// When the simulation must wake the shard.
     pub(super) alarm: Cell<Option<Moment>>,
     /// When the shard last ran.
-    ran: Cell<Moment>,
+    last_run_at: Cell<Moment>,
 }
 
 impl Shard {
     pub(super) fn new(site: Rc<Site>) -> Self {
-        let ran = Cell::new(site.shared.now());
+        let last_run_at = Cell::new(site.shared.now());
         let tasks = Tasks::new(site);
         let backend = Backend::Simulated(Rc::clone(&tasks));
         let runtime =
@@ -46,7 +46,7 @@ impl Shard {
             turn: Cell::default(),
             due: Cell::default(),
             alarm: Cell::default(),
-            ran,
+            last_run_at,
         }
     }
 
@@ -55,12 +55,12 @@ impl Shard {
     }
 
     /// Polls a task, or drops it if it was cancelled.
-    pub(super) fn run(&self, ready: Ready) {
+    pub(super) fn run(&self, ready: ReadyTask) {
         let now = self.site().shared.now();
-        let before = self.ran.replace(now);
+        let before = self.last_run_at.replace(now);
         if before < now {
             self.runtime
-                .count(|stats| stats.waited += now.since(before));
+                .count(|stats| stats.wait_time += now.since(before));
         }
         self.site().trace(Event::Poll(ready.task));
         let guard = self.site().enter(&self.current);

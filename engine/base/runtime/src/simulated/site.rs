@@ -14,7 +14,7 @@ use super::network::Network;
 use super::random_streams::RandomStreams;
 use super::ready::ReadyTasks;
 use super::trace::{Event, Trace};
-use crate::home::{self, Current};
+use crate::shard_runtime::{self, Current};
 
 /// Identifies a simulated process, across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,7 +92,7 @@ pub(super) struct Site {
 
 thread_local! {
     /// The context of the code that is currently running on this thread.
-    static HERE: RefCell<Option<Rc<Site>>> = const { RefCell::new(None) };
+    static CURRENT_SITE: RefCell<Option<Rc<Site>>> = const { RefCell::new(None) };
 }
 
 impl Site {
@@ -134,8 +134,8 @@ impl Site {
     /// dropped.
     pub(super) fn enter<'a>(self: &Rc<Self>, runtime: &'a Cell<Option<Current>>) -> SiteGuard<'a> {
         SiteGuard {
-            previous_site: HERE.replace(Some(Rc::clone(self))),
-            previous_runtime: home::replace_current(runtime.take()),
+            previous_site: CURRENT_SITE.replace(Some(Rc::clone(self))),
+            previous_runtime: shard_runtime::replace_current(runtime.take()),
             runtime,
         }
     }
@@ -151,15 +151,15 @@ pub(super) struct SiteGuard<'a> {
 impl Drop for SiteGuard<'_> {
     fn drop(&mut self) {
         self.runtime
-            .set(home::replace_current(self.previous_runtime.take()));
-        let exited = HERE.replace(self.previous_site.take());
+            .set(shard_runtime::replace_current(self.previous_runtime.take()));
+        let exited = CURRENT_SITE.replace(self.previous_site.take());
         drop(exited);
     }
 }
 
 /// Calls `query` with the current context. Returns `None` outside of a simulation.
 fn with_current_site<T>(query: impl FnOnce(&Site) -> T) -> Option<T> {
-    let response = HERE.try_with(|current| current.borrow().as_deref().map(query));
+    let response = CURRENT_SITE.try_with(|current| current.borrow().as_deref().map(query));
     response.ok().flatten()
 }
 
@@ -209,7 +209,7 @@ pub(crate) fn fault_point(name: &'static str) -> Option<Duration> {
         let (shared, process) = (&site.shared, site.site_id.process);
         shared
             .fault_points
-            .begin(FaultPointHit { process, name }, &shared.random_streams)
+            .record_hit(FaultPointHit { process, name }, &shared.random_streams)
     })?
 }
 

@@ -8,7 +8,7 @@ use std::task::Waker;
 use slab::Slab;
 
 use super::counts::{self, Cost};
-use super::ready::Ready;
+use super::ready::ReadyTask;
 use super::site::Site;
 use crate::pool::Job;
 
@@ -47,7 +47,7 @@ impl Tasks {
         let entry = alive.vacant_entry();
         let guard = TaskGuard(Rc::clone(self), entry.key());
         let task = async move {
-            let _ends = guard;
+            let _guard = guard;
             task.await
         };
         let (site_id, number) = (self.site.site_id, self.site.shared.number());
@@ -75,7 +75,7 @@ impl Tasks {
     }
 
     /// Takes all live tasks so that they can be dropped. Dropping them may spawn others.
-    pub(super) fn take_alive(&self) -> Vec<Ready> {
+    pub(super) fn take_alive(&self) -> Vec<ReadyTask> {
         let alive = self.alive.borrow();
         let wakers: Vec<Waker> = alive.iter().map(|(_, waker)| waker.clone()).collect();
         drop(alive);

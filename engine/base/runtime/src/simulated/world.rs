@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use super::clock::{Clock, Moment};
 use super::fault_points::FaultPointHit;
 use super::network::NetworkConditions;
-use super::overload::{LateTasks, Overload};
-use super::ready::Ready;
+use super::overload::{DelayedTasks, Overload};
+use super::ready::ReadyTask;
 use super::shard::Shard;
 use super::site::{self, ProcessId, ShardId, Shared, Site};
 use super::trace::Event;
@@ -24,10 +24,10 @@ pub struct World {
     clocks: RefCell<BTreeMap<ProcessId, Rc<Clock>>>,
     shards: RefCell<BTreeMap<(ProcessId, ShardId), Rc<Shard>>>,
     /// The paused processes, with their ready tasks.
-    paused: RefCell<BTreeMap<ProcessId, Vec<Ready>>>,
+    paused: RefCell<BTreeMap<ProcessId, Vec<ReadyTask>>>,
     /// The next timer of each shard that is not paused, soonest first.
     alarms: RefCell<BTreeSet<(Moment, ProcessId, ShardId)>>,
-    late_tasks: LateTasks,
+    delayed_tasks: DelayedTasks,
 }
 
 impl World {
@@ -42,7 +42,7 @@ impl World {
             shards: RefCell::default(),
             paused: RefCell::default(),
             alarms: RefCell::default(),
-            late_tasks: LateTasks::default(),
+            delayed_tasks: DelayedTasks::default(),
         }
     }
 
@@ -104,24 +104,26 @@ impl World {
     ///
     /// # Panics
     /// If called by a task of this process.
-    pub fn end(&self, process: ProcessId) {
-        self.end_by(process, true);
+    pub fn kill(&self, process: ProcessId) {
+        self.terminate(process, true);
     }
 
     /// Ends a process by a power loss, so that no operating system notifies its peers.
     ///
     /// # Panics
-    /// Same as [`World::end`].
+    /// Same as [`World::kill`].
     pub fn cut_power(&self, process: ProcessId) {
-        self.end_by(process, false);
+        self.terminate(process, false);
     }
 
-    fn end_by(&self, process: ProcessId, has_power: bool) {
-        let calls = site::current_site_id().map(|site_id| site_id.process);
-        assert!(calls != Some(process), "a process cannot terminate itself");
+    fn terminate(&self, process: ProcessId, has_power: bool) {
+        let caller = site::current_site_id().map(|site_id| site_id.process);
+        assert!(caller != Some(process), "a process cannot terminate itself");
         self.resume(process);
-        self.late_tasks.release(&self.shared, process);
-        self.shared.network.end(&self.shared, process, has_power);
+        self.delayed_tasks.release(&self.shared, process);
+        self.shared
+            .network
+            .handle_process_exit(&self.shared, process, has_power);
         let shards: Vec<_> = self.shards_of(process);
         for shard in &shards {
             shard.tasks.site.trace(Event::End);
@@ -132,7 +134,7 @@ impl World {
             .iter()
             .fold(false, |has_tasks, shard| shard.end_tasks() | has_tasks)
         {}
-        self.shared.jobs.end(process);
+        self.shared.jobs.drop_jobs_of(process);
         let mut running = self.shards.borrow_mut();
         running.retain(|(owner, _), _| *owner != process);
     }
@@ -170,7 +172,7 @@ impl World {
 
     /// Sets or clears the overload of a process. The setting persists across restarts.
     pub fn overload(&self, process: ProcessId, overload: Option<Overload>) {
-        self.late_tasks.set(&self.shared, process, overload);
+        self.delayed_tasks.set(&self.shared, process, overload);
     }
 
     /// Sets the maximum delay at the [`crate::fault_point`] with this name, or disables it.
@@ -235,8 +237,8 @@ impl World {
 
     fn clock(&self, process: ProcessId) -> Rc<Clock> {
         let mut clocks = self.clocks.borrow_mut();
-        let draws = &self.shared.random_streams;
-        let draw = || Rc::new(draws.for_clock(|random| Clock::random(self.started_at, random)));
+        let streams = &self.shared.random_streams;
+        let draw = || Rc::new(streams.for_clock(|random| Clock::random(self.started_at, random)));
         Rc::clone(clocks.entry(process).or_insert_with(draw))
     }
 
@@ -259,11 +261,11 @@ impl World {
     /// Runs one ready task and returns whether there was one.
     fn run_one(&self) -> bool {
         self.remove_paused_tasks();
-        let draws = &self.shared.random_streams;
-        let Some(next) = self.shared.ready.take(|count| draws.next_of(count)) else {
+        let streams = &self.shared.random_streams;
+        let Some(next) = self.shared.ready.take(|count| streams.next_of(count)) else {
             return false;
         };
-        let Some(next) = self.late_tasks.hold(&self.shared, next) else {
+        let Some(next) = self.delayed_tasks.delay(&self.shared, next) else {
             return true;
         };
         let key = (next.site_id.process, next.site_id.shard);
@@ -315,8 +317,8 @@ impl World {
     /// there was an event.
     fn advance(&self, end: Moment) -> bool {
         self.remove_paused_tasks();
-        if !self.shared.ready.are_none() {
-            // The `holds` callback has started or ended something.
+        if !self.shared.ready.is_empty() {
+            // The `condition` callback has started or ended something.
             return true;
         }
         let next = self.next().filter(|next| *next <= end);
@@ -324,7 +326,7 @@ impl World {
         let now = next.unwrap_or(end).max(self.shared.now());
         self.shared.advance_to(now);
         self.wake_timers(now);
-        self.late_tasks.run_due(&self.shared);
+        self.delayed_tasks.run_due(&self.shared);
         self.shared.jobs.run_due(now);
         self.shared.network.run_due(&self.shared);
         next.is_some()
@@ -334,7 +336,12 @@ impl World {
     fn next(&self) -> Option<Moment> {
         let timer = self.alarms.borrow().first().map(|(at, ..)| *at);
         let Shared { jobs, network, .. } = &*self.shared;
-        let deadlines = [timer, jobs.next(), network.next(), self.late_tasks.next()];
+        let deadlines = [
+            timer,
+            jobs.next(),
+            network.next(),
+            self.delayed_tasks.next(),
+        ];
         deadlines.into_iter().flatten().min()
     }
 }
@@ -342,7 +349,7 @@ impl World {
 impl Drop for World {
     fn drop(&mut self) {
         let running: Vec<_> = self.shards.borrow().keys().map(|(of, _)| *of).collect();
-        running.into_iter().for_each(|process| self.end(process));
+        running.into_iter().for_each(|process| self.kill(process));
     }
 }
 

@@ -11,8 +11,8 @@ use glommio::timer::Timer;
 use glommio::{Latency, Shares};
 
 use super::{Ring, is_own_executor};
-use crate::home::{Backend, ShardRuntime};
-use crate::spin::Spinning;
+use crate::shard_runtime::{Backend, ShardRuntime};
+use crate::spin::SpinState;
 
 /// Maximum delay for glommio's own rings, timers and cross-thread wake-ups while the executor naps.
 /// A shard does not depend on them, and each check costs several system calls.
@@ -28,11 +28,11 @@ pub(crate) const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const PARK_DELAY: Duration = Duration::from_secs(60);
 
 /// Replaces [`PARK_DELAY`] where [`SHORT_POLL_INTERVAL`] applies.
-const SHORT_BUSY: Duration = Duration::from_millis(10);
+const SHORT_PARK_DELAY: Duration = Duration::from_millis(10);
 
 /// The delay of a timer that makes glommio run one loop iteration without sleeping, because it
 /// expires during that iteration. See [`round`].
-const ROUND: Duration = Duration::from_nanos(500);
+const ROUND_DELAY: Duration = Duration::from_nanos(500);
 
 /// Starts the driver of a ring on the current executor.
 pub(crate) fn start(runtime: &Rc<ShardRuntime>) {
@@ -59,7 +59,7 @@ struct Driver {
     polled_at: Instant,
     /// The time of the last event.
     last_event_at: Instant,
-    spinning: Spinning,
+    spin_state: SpinState,
     /// A reusable buffer for the wakers that other threads post.
     posted: Vec<Waker>,
 }
@@ -72,7 +72,7 @@ async fn drive(runtime: Rc<ShardRuntime>) {
     let mut driver = Driver {
         polled_at: now,
         last_event_at: now,
-        spinning: Spinning::default(),
+        spin_state: SpinState::default(),
         posted: Vec::new(),
     };
     loop {
@@ -82,7 +82,7 @@ async fn drive(runtime: Rc<ShardRuntime>) {
         match next {
             Next::Yield => yield_to_ready().await,
             Next::Poll => {
-                round(ROUND).await;
+                round(ROUND_DELAY).await;
                 driver.polled_at = Instant::now();
             }
             Next::Park => {
@@ -129,14 +129,14 @@ async fn round(mut time: Duration) {
 impl Driver {
     /// Returns the next action and the current time. Called after all other tasks have run.
     fn step(&mut self, runtime: &ShardRuntime, ring: &Ring, mut now: Instant) -> (Next, Instant) {
-        let (check, park_at) = match is_own_executor() {
+        let (poll_at, park_at) = match is_own_executor() {
             true => (
                 self.polled_at + POLL_INTERVAL,
                 self.last_event_at + PARK_DELAY,
             ),
             false => (
                 self.polled_at + SHORT_POLL_INTERVAL,
-                self.last_event_at + SHORT_BUSY,
+                self.last_event_at + SHORT_PARK_DELAY,
             ),
         };
         ring.defers_writes.set(false);
@@ -153,7 +153,7 @@ impl Driver {
             if has_woken {
                 self.last_event_at = now;
             }
-            if now >= check {
+            if now >= poll_at {
                 return (Next::Poll, now);
             }
             if has_woken || !ring.ready.is_empty() {
@@ -162,21 +162,22 @@ impl Driver {
             if ring.has_glommio_waiters() || now >= park_at || !ring.can_nap {
                 return (Next::Park, now);
             }
-            let until = check.min(park_at);
+            let until = poll_at.min(park_at);
             let until = runtime
                 .timers()
                 .next()
                 .map_or(until, |next| next.min(until));
             match runtime.awake_until(now) {
-                Some(awake_until) if self.spinning.may_begin(now) => {
+                Some(awake_until) if self.spin_state.may_spin(now) => {
                     ring.submit();
                     let has_events = || ring.has_completions() || runtime.doorbell.is_rung();
-                    self.spinning.spin(now, awake_until.min(until), has_events);
+                    self.spin_state
+                        .spin(now, awake_until.min(until), has_events);
                 }
                 _ => ring.nap(&runtime.doorbell, until.saturating_duration_since(now)),
             }
             let before = std::mem::replace(&mut now, Instant::now());
-            runtime.count(|stats| stats.waited += now - before);
+            runtime.count(|stats| stats.wait_time += now - before);
         }
     }
 }
@@ -224,7 +225,7 @@ mod tests {
                     glommio::spawn_local_into(worker, others)
                         .expect("the queue was just created")
                         .detach();
-                    round(ROUND).await;
+                    round(ROUND_DELAY).await;
                     assert!(ran.get(), "the driver resumed before the worker ran");
                 }
             };

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use glommio::timer::Timer;
 
-use crate::home::{Backend, existing};
+use crate::shard_runtime::{Backend, existing};
 
 /// The first timer ends nearly every such sleep. The others cover tasks that run, or a thread that
 /// is descheduled, for longer.
@@ -34,10 +34,10 @@ const TIMES: [Duration; 3] = [
 
 /// The timers that bound an erroneous sleep of glommio.
 #[derive(Default)]
-pub(super) struct FallbackTimers(RefCell<[Option<Set>; TIMES.len()]>);
+pub(super) struct FallbackTimers(RefCell<[Option<ArmedTimer>; TIMES.len()]>);
 
 /// A timer that stays registered with glommio until it is dropped.
-struct Set {
+struct ArmedTimer {
     _timer: Timer,
     /// The timer's halfway point, after which it is renewed.
     renew_at: Instant,
@@ -53,7 +53,7 @@ impl FallbackTimers {
             let mut timer = Timer::new(time);
             // No waker is needed, because the ready tasks are already queued.
             let _ = Pin::new(&mut timer).poll(&mut Context::from_waker(Waker::noop()));
-            *set = Some(Set {
+            *set = Some(ArmedTimer {
                 _timer: timer,
                 renew_at: now + time / 2,
             });
@@ -67,7 +67,7 @@ impl FallbackTimers {
 }
 
 /// Awaits a future that completes on glommio's rings, and sets the fallback timer as soon as it is woken.
-pub(super) async fn set_by<F: Future>(future: F) -> F::Output {
+pub(super) async fn set_on_wake<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let mut awaiting = None;
     poll_fn(|cx| {

@@ -42,8 +42,8 @@ use glommio::net::TcpStream;
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
 use crate::doorbell::Doorbell;
-use crate::home::{Backend, ShardRuntime, current};
 use crate::operation::{Operations, Request};
+use crate::shard_runtime::{Backend, ShardRuntime, current};
 use fallback_timers::FallbackTimers;
 use task_waker::ReadyTasks;
 use wake_ups::WakeUps;
@@ -61,7 +61,7 @@ pub use wake_ups::wake_batch;
 /// thread lost its core, glommio mistakes "nothing ran" for "nothing can run". It collects the
 /// completion, which wakes no task, and sleeps with tasks in its queues until some other event
 /// wakes the thread. With a 1 ms timer, a loaded machine shows this within seconds as an unhandled
-/// datagram, message or stop signal. The `fallback_timers` covers the rare case in which cancelling the
+/// datagram, message or stop signal. The `fallback_timers` module covers the rare case in which cancelling the
 /// timer has the same effect.
 pub const PREEMPTION_TIMER: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -99,7 +99,7 @@ pub(crate) struct Ring {
     /// `None` once the executor's thread has ended.
     uring: RefCell<Option<IoUring>>,
     /// A reusable buffer of completions, empty outside of `collect`.
-    done: RefCell<Vec<(u64, i32)>>,
+    completions: RefCell<Vec<(u64, i32)>>,
     /// The number of futures that wait on glommio's rings.
     glommio_waiters: Cell<usize>,
     /// The driver's waker while it is parked.
@@ -125,7 +125,7 @@ impl Ring {
             executor: glommio::executor().id(),
             ready: ReadyTasks::new(doorbell),
             uring: RefCell::new(Some(uring)),
-            done: RefCell::default(),
+            completions: RefCell::default(),
             glommio_waiters: Cell::default(),
             parked: RefCell::default(),
             deadline: Cell::default(),
@@ -202,7 +202,7 @@ impl Ring {
 
     /// Collects completions and wakes their tasks. Returns whether any task was woken.
     fn collect(&self, runtime: &ShardRuntime, now: Instant) -> bool {
-        let mut done = self.done.take();
+        let mut done = self.completions.take();
         if let Some(uring) = &mut *self.uring.borrow_mut() {
             if uring.submission().taskrun() {
                 submit(uring);
@@ -214,23 +214,25 @@ impl Ring {
             done.extend(completions.map(|done| (done.user_data(), done.result())));
         }
         let mut doorbell_poll_ended = false;
-        let operations = done.drain(..).filter_map(|(mark, result)| match mark {
-            IGNORED | DEADLINE => None,
-            WAKE_UP => {
-                self.wake_ups.complete(result);
-                None
-            }
-            DOORBELL => {
-                doorbell_poll_ended = true;
-                if result == -libc::EINVAL {
-                    self.has_multishot.set(false);
+        let operations = done
+            .drain(..)
+            .filter_map(|(user_data, result)| match user_data {
+                IGNORED | DEADLINE => None,
+                WAKE_UP => {
+                    self.wake_ups.complete(result);
+                    None
                 }
-                None
-            }
-            mark => Some((key_of(mark), result)),
-        });
+                DOORBELL => {
+                    doorbell_poll_ended = true;
+                    if result == -libc::EINVAL {
+                        self.has_multishot.set(false);
+                    }
+                    None
+                }
+                user_data => Some((key_of(user_data), result)),
+            });
         let has_woken = runtime.wake(now, true, operations);
-        self.done.replace(done);
+        self.completions.replace(done);
         if doorbell_poll_ended {
             runtime.doorbell.drain();
             self.await_doorbell(&runtime.doorbell);
@@ -316,7 +318,7 @@ impl Ring {
             Ok(watched) => {
                 // SAFETY: the descriptor was just created and has no other owner.
                 let mut watched = unsafe { TcpStream::from_raw_fd(watched.into_raw_fd()) };
-                let _ = fallback_timers::set_by(watched.read(&mut [0])).await;
+                let _ = fallback_timers::set_on_wake(watched.read(&mut [0])).await;
             }
             // No descriptor is available, so fall back to periodic polling.
             Err(_) => {
@@ -334,7 +336,7 @@ impl Ring {
 
     /// Waits until the kernel has returned all buffers, then closes the ring. Called when the
     /// executor's thread ends.
-    pub(crate) fn end(&self, operations: &RefCell<Operations>) {
+    pub(crate) fn shut_down(&self, operations: &RefCell<Operations>) {
         let Some(mut uring) = self.uring.take() else {
             return;
         };
@@ -354,8 +356,8 @@ impl Ring {
     }
 }
 
-fn key_of(mark: u64) -> usize {
-    usize::try_from(mark).expect("user data values are slab keys")
+fn key_of(user_data: u64) -> usize {
+    usize::try_from(user_data).expect("user data values are slab keys")
 }
 
 fn entry_of(request: Request) -> squeue::Entry {
@@ -413,9 +415,11 @@ fn submit(uring: &mut IoUring) {
 fn set_up() -> io::Result<IoUring> {
     let mut builder = IoUring::builder();
     builder.setup_cqsize(COMPLETIONS);
-    let mut quiet = builder.clone();
-    quiet.setup_coop_taskrun().setup_taskrun_flag();
-    let uring = quiet.build(ENTRIES).or_else(|_| builder.build(ENTRIES))?;
+    let mut cooperative = builder.clone();
+    cooperative.setup_coop_taskrun().setup_taskrun_flag();
+    let uring = cooperative
+        .build(ENTRIES)
+        .or_else(|_| builder.build(ENTRIES))?;
     ensure_workers(&uring, WORKERS);
     let mut watched = libc::pollfd {
         fd: uring.as_raw_fd(),
@@ -443,8 +447,8 @@ fn ensure_workers(uring: &IoUring, workers: u32) {
 /// Awaits a future that completes on glommio's own rings, and makes the driver park so that they
 /// are watched.
 pub async fn on_glommio<F: Future>(future: F) -> F::Output {
-    struct Awaited(Rc<ShardRuntime>);
-    impl Awaited {
+    struct WaiterGuard(Rc<ShardRuntime>);
+    impl WaiterGuard {
         fn add(&self, change: isize) {
             if let Backend::Uring(ring) = &self.0.backend {
                 let count = ring.glommio_waiters.get().saturating_add_signed(change);
@@ -452,12 +456,12 @@ pub async fn on_glommio<F: Future>(future: F) -> F::Output {
             }
         }
     }
-    impl Drop for Awaited {
+    impl Drop for WaiterGuard {
         fn drop(&mut self) {
             self.add(-1);
         }
     }
-    let awaited = Awaited(current());
-    awaited.add(1);
+    let guard = WaiterGuard(current());
+    guard.add(1);
     future.await
 }

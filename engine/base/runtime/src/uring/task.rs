@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use super::Ring;
 use super::executor::queue;
-use crate::home::{Backend, current};
+use crate::shard_runtime::{Backend, current};
 use crate::task::Class;
 
 /// Cancels its task when it is dropped.

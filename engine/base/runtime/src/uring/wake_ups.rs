@@ -1,4 +1,4 @@
-//! Wakes several sleeping shards with one system call, by writing to their bells through the ring.
+//! Wakes several sleeping shards with one system call, by writing to their doorbells through the ring.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use io_uring::{opcode, types};
 
 use super::{Ring, WAKE_UP};
 use crate::doorbell::Doorbell;
-use crate::home::{Backend, existing};
+use crate::shard_runtime::{Backend, existing};
 
 static INCREMENT: [u8; 8] = 1u64.to_ne_bytes();
 
-/// The bells that a shard signals through its ring.
+/// The doorbells that a shard signals through its ring.
 #[derive(Default)]
 pub(super) struct WakeUps {
     is_collecting: Cell<bool>,
@@ -44,7 +44,7 @@ impl WakeUps {
         }
     }
 
-    /// Records the result of a write. After a failure all bells are signalled directly, because a
+    /// Records the result of a write. After a failure all doorbells are signalled directly, because a
     /// spurious signal is harmless.
     pub(super) fn complete(&self, result: i32) {
         let mut submitted = self.submitted.borrow_mut();

@@ -68,8 +68,8 @@ impl PrincipalMapping {
     /// The error of the first invalid rule.
     pub fn parse(text: &str) -> Result<Self, MappingError> {
         let mut rules = Vec::new();
-        let is_between = |c: char| c == ',' || c.is_whitespace();
-        let mut rest = text.trim_start_matches(is_between);
+        let is_separator = |c: char| c == ',' || c.is_whitespace();
+        let mut rest = text.trim_start_matches(is_separator);
         while !rest.is_empty() {
             let (rule, after) = Rule::take(rest)?;
             rules.push(rule);
@@ -80,7 +80,7 @@ impl PrincipalMapping {
             if !next.is_empty() && !next.starts_with(',') {
                 return Err(MappingError::Malformed(rest.to_owned()));
             }
-            rest = next.trim_start_matches(is_between);
+            rest = next.trim_start_matches(is_separator);
         }
         if rules.is_empty() {
             return Ok(Self::default());

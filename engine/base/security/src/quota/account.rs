@@ -28,7 +28,7 @@ pub struct Grant {
 /// A token bucket shared by all shards of a broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Account {
-    amount: f64,
+    rate: f64,
     /// The burst capacity, in milliseconds of the quota.
     burst_ms: u64,
     balance: f64,
@@ -53,22 +53,22 @@ pub struct Renewal {
 }
 
 impl Account {
-    /// Creates a full account that earns `amount` per second.
+    /// Creates a full account that earns `rate` per second.
     #[must_use]
-    pub fn new(now_ms: u64, quota: Quota, amount: f64) -> Self {
+    pub fn new(now_ms: u64, quota: Quota, rate: f64) -> Self {
         let burst_ms = quota.burst_ms();
         Self {
-            amount,
+            rate,
             burst_ms,
-            balance: amount * seconds(burst_ms),
+            balance: rate * seconds(burst_ms),
             at_ms: now_ms,
         }
     }
 
     /// Changes the quota's rate.
-    pub fn change(&mut self, now_ms: u64, amount: f64) {
+    pub fn set_rate(&mut self, now_ms: u64, rate: f64) {
         self.refill(now_ms);
-        self.amount = amount;
+        self.rate = rate;
         self.balance = self.balance.min(self.max_balance());
     }
 
@@ -77,12 +77,10 @@ impl Account {
     pub fn grant(&mut self, now_ms: u64, renewal: Renewal) -> Grant {
         self.refill(now_ms);
         if renewal.returned < 0.0 {
-            self.balance = self
-                .balance
-                .max(-self.amount * seconds(MAX_CARRIED_DEBT_MS));
+            self.balance = self.balance.max(-self.rate * seconds(MAX_CARRIED_DEBT_MS));
         }
         self.balance += renewal.returned;
-        let share = self.amount * seconds(ALLOWANCE_MS);
+        let share = self.rate * seconds(ALLOWANCE_MS);
         let amount = self.balance.min(share).min(renewal.requested.max(0.0));
         if amount > 0.0 {
             self.balance -= amount;
@@ -115,15 +113,15 @@ impl Account {
     }
 
     fn debt_ms(&self) -> u64 {
-        whole_ms((-self.balance).max(0.0) / self.amount * 1_000.0)
+        whole_ms((-self.balance).max(0.0) / self.rate * 1_000.0)
     }
 
     fn max_balance(&self) -> f64 {
-        self.amount * seconds(self.burst_ms)
+        self.rate * seconds(self.burst_ms)
     }
 
     fn refill(&mut self, now_ms: u64) {
-        let accrued = self.amount * seconds(now_ms.saturating_sub(self.at_ms));
+        let accrued = self.rate * seconds(now_ms.saturating_sub(self.at_ms));
         self.balance = (self.balance + accrued).min(self.max_balance());
         self.at_ms = self.at_ms.max(now_ms);
     }
@@ -270,7 +268,7 @@ mod tests {
         assert!(account.is_full(0));
         account.spend(0, 1_100.0);
         assert_eq!(account.owed_ms(0), 10_000);
-        account.change(5_000, 500.0);
+        account.set_rate(5_000, 500.0);
         assert_eq!(account.owed_ms(5_000), 1_000);
         assert!(!account.is_full(6_999) && account.is_full(7_000));
     }

@@ -30,7 +30,7 @@ pub fn quota_entity(parts: &[EntityPart]) -> Result<QuotaEntity, Rejection> {
         entity_name,
     } in parts
     {
-        let index = match entity_type.as_str() {
+        let slot = match entity_type.as_str() {
             USER => &mut user,
             CLIENT => &mut client,
             IP => &mut ip,
@@ -45,7 +45,7 @@ pub fn quota_entity(parts: &[EntityPart]) -> Result<QuotaEntity, Rejection> {
             Some("") => return reject(format!("the {entity_type} name must not be empty")),
             Some(name) => EntityName::Named(name.to_owned()),
         };
-        if index.replace(name).is_some() {
+        if slot.replace(name).is_some() {
             return reject(format!("{entity_type} is given twice"));
         }
     }

@@ -90,8 +90,8 @@ impl Quota {
 
     /// Returns whether the quota applies to this type of entity.
     pub(super) const fn is_for(self, entity: &QuotaEntity) -> bool {
-        let is_of_addresses = matches!(self, Self::ConnectionRate);
-        is_of_addresses == matches!(entity, QuotaEntity::Ip(_))
+        let is_address_quota = matches!(self, Self::ConnectionRate);
+        is_address_quota == matches!(entity, QuotaEntity::Ip(_))
     }
 }
 
@@ -114,7 +114,7 @@ impl Quotas {
     /// Returns the most specific quota for a user and client id, out of eight levels of precedence.
     /// Look it up once per connection, and again when quotas change.
     #[must_use]
-    pub fn of_client(&self, quota: Quota, user: &str, client: &str) -> Option<Limit> {
+    pub fn client_limit(&self, quota: Quota, user: &str, client: &str) -> Option<Limit> {
         use EntityName::{Default, Named};
         if self.0.is_empty() {
             return None;
@@ -149,7 +149,7 @@ impl Quotas {
 
     /// Returns the connection rate quota of an address.
     #[must_use]
-    pub fn of_address(&self, address: IpAddr) -> Option<Limit> {
+    pub fn address_limit(&self, address: IpAddr) -> Option<Limit> {
         let address = address.to_canonical();
         let this = QuotaEntity::Ip(EntityName::Named(address.to_string()));
         let default = QuotaEntity::Ip(EntityName::Default);
@@ -202,15 +202,15 @@ mod tests {
         let user_client = |user, client| QuotaEntity::UserClient { user, client };
         let default = || EntityName::Default;
         let user_client_scope = || QuotaScope::UserClient("alice".to_owned(), "app".to_owned());
-        let of_user = || QuotaScope::User("alice".to_owned());
-        let of_client = || QuotaScope::Client("app".to_owned());
+        let user_scope = || QuotaScope::User("alice".to_owned());
+        let client_scope = || QuotaScope::Client("app".to_owned());
         let rows = [
-            (QuotaEntity::Client(default()), of_client()),
-            (QuotaEntity::Client(named("app")), of_client()),
-            (QuotaEntity::User(default()), of_user()),
+            (QuotaEntity::Client(default()), client_scope()),
+            (QuotaEntity::Client(named("app")), client_scope()),
+            (QuotaEntity::User(default()), user_scope()),
             (user_client(default(), default()), user_client_scope()),
             (user_client(default(), named("app")), user_client_scope()),
-            (QuotaEntity::User(named("alice")), of_user()),
+            (QuotaEntity::User(named("alice")), user_scope()),
             (user_client(named("alice"), default()), user_client_scope()),
             (
                 user_client(named("alice"), named("app")),
@@ -219,17 +219,23 @@ mod tests {
         ];
         let quota = Quota::ProducerBytes;
         let mut cluster = new_cluster();
-        assert_eq!(Quotas::new(&cluster).of_client(quota, "alice", "app"), None);
+        assert_eq!(
+            Quotas::new(&cluster).client_limit(quota, "alice", "app"),
+            None
+        );
         for (amount, (entity, shared_by)) in (1..).map(f64::from).zip(rows) {
             set(&mut cluster, entity, quota, amount);
             let quotas = Quotas::new(&cluster);
             let limit = Some(Limit { amount, shared_by });
-            assert_eq!(quotas.of_client(quota, "alice", "app"), limit);
+            assert_eq!(quotas.client_limit(quota, "alice", "app"), limit);
             // Each kind of quota is resolved independently.
-            assert_eq!(quotas.of_client(Quota::ConsumerBytes, "alice", "app"), None);
+            assert_eq!(
+                quotas.client_limit(Quota::ConsumerBytes, "alice", "app"),
+                None
+            );
         }
         let quotas = Quotas::new(&cluster);
-        let amount = |user, client| quotas.of_client(quota, user, client).unwrap().amount;
+        let amount = |user, client| quotas.client_limit(quota, user, client).unwrap().amount;
         let others = [
             amount("bob", "app"),
             amount("bob", "x"),
@@ -245,7 +251,7 @@ mod tests {
         let single_ip = QuotaEntity::Ip(EntityName::Named("10.0.0.1".to_owned()));
         set(&mut cluster, single_ip, Quota::ConnectionRate, 5.0);
         let rate = |cluster: &Cluster, from: &str| {
-            let limit = Quotas::new(cluster).of_address(address(from));
+            let limit = Quotas::new(cluster).address_limit(address(from));
             limit.map(|limit| limit.amount)
         };
         assert_eq!(rate(&cluster, "::ffff:10.0.0.1"), Some(5.0));

@@ -3,14 +3,14 @@
 use millrace_kafka::ApiKey;
 use millrace_model::ErrorCode;
 
-use super::DenialMode::{LeftOut, Part};
+use super::DenialMode::{Omitted, Part};
 use super::permissions::*;
 use super::rejections::*;
 use super::{Condition, Need, Requirement, always, when};
 
 const DESCRIBES_TOPICS: &[Need] = &[
     when(Condition::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
-    when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+    when(Condition::FindsTopics, &[DESCRIBE_TOPIC], Omitted),
 ];
 const IS_MEMBER: &[Need] = &[always(&[READ_GROUP], BY_GROUP)];
 const ALTERS_CLUSTER: &[Need] = &[always(&[ALTER_CLUSTER], BY_CLUSTER)];
@@ -47,7 +47,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         ApiKey::ListOffsets => needs![always(&[DESCRIBE_TOPIC], EACH_TOPIC)],
         ApiKey::Metadata => needs![
             when(Condition::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
-            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], Omitted),
             when(
                 Condition::CreatesTopics,
                 &[CREATE_CLUSTER, CREATE_TOPIC],
@@ -62,7 +62,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         ApiKey::OffsetFetch | ApiKey::DescribeShareGroupOffsets => needs![
             always(&[DESCRIBE_GROUP], BY_GROUP),
             when(Condition::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
-            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], Omitted),
         ],
         ApiKey::FindCoordinator => needs![
             when(Condition::OfGroups, &[DESCRIBE_GROUP], BY_GROUP),
@@ -74,7 +74,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         ],
         ApiKey::JoinGroup | ApiKey::Heartbeat | ApiKey::LeaveGroup | ApiKey::SyncGroup => IS_MEMBER,
         ApiKey::DescribeGroups => needs![always(&[DESCRIBE_GROUP], EACH_GROUP)],
-        ApiKey::ListGroups => needs![always(&[DESCRIBE_CLUSTER, DESCRIBE_GROUP], LeftOut)],
+        ApiKey::ListGroups => needs![always(&[DESCRIBE_CLUSTER, DESCRIBE_GROUP], Omitted)],
         ApiKey::CreateTopics => needs![
             always(&[CREATE_CLUSTER, CREATE_TOPIC], EACH_TOPIC),
             when(
@@ -135,7 +135,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
             needs![when(
                 Condition::ReturnsOperations,
                 &[DESCRIBE_CLUSTER],
-                LeftOut
+                Omitted
             )]
         }
         ApiKey::DescribeClientQuotas | ApiKey::ListConfigResources => {
@@ -148,7 +148,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         ApiKey::DescribeDelegationToken => needs![when(
             Condition::OfOtherUsers,
             &[DESCRIBE_TOKEN, DESCRIBE_TOKENS],
-            LeftOut
+            Omitted
         )],
         ApiKey::ShareGroupHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
@@ -176,7 +176,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         // aborts a hanging transaction.
         ApiKey::WriteTxnMarkers => ALTERS_CLUSTER,
         ApiKey::DescribeTransactions => needs![always(&[DESCRIBE_TRANSACTION], EACH_TRANSACTION)],
-        ApiKey::ListTransactions => needs![always(&[DESCRIBE_TRANSACTION], LeftOut)],
+        ApiKey::ListTransactions => needs![always(&[DESCRIBE_TRANSACTION], Omitted)],
         // Without the right to create an internal topic, the response has a status but no error.
         ApiKey::StreamsGroupHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
@@ -189,7 +189,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         ApiKey::ConsumerGroupHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
             when(Condition::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
-            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], Omitted),
         ],
         // If any of a group's topics may not be described, the group is returned without members.
         ApiKey::ConsumerGroupDescribe | ApiKey::ShareGroupDescribe => needs![
@@ -218,14 +218,14 @@ mod tests {
                 assert!(!need.any_of.is_empty(), "{api:?}");
                 for RequiredPermission {
                     operation,
-                    on: resource,
+                    resource,
                 } in need.any_of
                 {
                     let (ResourceScope::Named(kind) | ResourceScope::Any(kind)) = *resource;
                     let is_known = operations_of(kind).contains(operation);
                     // Kafka documents this permission, although its tools do not list it.
                     assert!(
-                        is_known || *resource == DELETE_CLUSTER.on,
+                        is_known || *resource == DELETE_CLUSTER.resource,
                         "{api:?} {operation}"
                     );
                 }
@@ -235,11 +235,11 @@ mod tests {
 
     #[test]
     fn logins_and_client_telemetry_need_no_permission() {
-        let free = ApiKey::ALL
+        let unrestricted = ApiKey::ALL
             .iter()
             .filter(|api| required_permissions(**api) == Requirement::Unrestricted);
-        let free: Vec<_> = free.map(|api| api.key()).collect();
-        assert_eq!(free, [17, 18, 36, 39, 40, 71, 72]);
+        let unrestricted: Vec<_> = unrestricted.map(|api| api.key()).collect();
+        assert_eq!(unrestricted, [17, 18, 36, 39, 40, 71, 72]);
     }
 
     #[test]
@@ -250,7 +250,7 @@ mod tests {
             };
             for need in needs {
                 let (DenialMode::Each(code) | DenialMode::Whole(code) | DenialMode::Part(code)) =
-                    need.rejection
+                    need.denial
                 else {
                     continue;
                 };

@@ -44,7 +44,7 @@ pub struct Need {
     /// The permissions, any one of which is sufficient.
     pub any_of: &'static [RequiredPermission],
     /// How a denial is reported.
-    pub rejection: DenialMode,
+    pub denial: DenialMode,
 }
 
 /// An operation on a resource.
@@ -53,7 +53,7 @@ pub struct RequiredPermission {
     /// The operation.
     pub operation: Operation,
     /// The resource.
-    pub on: ResourceScope,
+    pub resource: ResourceScope,
 }
 
 /// The resource that a permission applies to.
@@ -108,7 +108,7 @@ pub enum DenialMode {
     /// The withheld part gets this code, and the rest of the request is served.
     Part(ErrorCode),
     /// Denied items are silently omitted.
-    LeftOut,
+    Omitted,
 }
 
 /// Returns the permission for an operation on the resource that the request names.
@@ -116,24 +116,24 @@ const fn permission(operation: Operation, kind: ResourceType) -> RequiredPermiss
     let resource = ResourceScope::Named(kind);
     RequiredPermission {
         operation,
-        on: resource,
+        resource,
     }
 }
 
 /// Returns a need that applies to all requests.
-const fn always(any_of: &'static [RequiredPermission], rejection: DenialMode) -> Need {
-    when(Condition::Always, any_of, rejection)
+const fn always(any_of: &'static [RequiredPermission], denial: DenialMode) -> Need {
+    when(Condition::Always, any_of, denial)
 }
 
 const fn when(
     condition: Condition,
     any_of: &'static [RequiredPermission],
-    rejection: DenialMode,
+    denial: DenialMode,
 ) -> Need {
     Need {
         when: condition,
         any_of,
-        rejection,
+        denial,
     }
 }
 
@@ -157,7 +157,7 @@ mod permissions {
     pub(super) const ALTER_TOPIC_CONFIGS: RequiredPermission = permission(O::AlterConfigs, Topic);
     pub(super) const WRITE_ANY_TOPIC: RequiredPermission = RequiredPermission {
         operation: O::Write,
-        on: ResourceScope::Any(Topic),
+        resource: ResourceScope::Any(Topic),
     };
     pub(super) const READ_GROUP: RequiredPermission = permission(O::Read, Group);
     pub(super) const DELETE_GROUP: RequiredPermission = permission(O::Delete, Group);

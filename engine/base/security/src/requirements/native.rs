@@ -5,7 +5,7 @@ use millrace_wire::{
     TransactionRequest,
 };
 
-use super::DenialMode::LeftOut;
+use super::DenialMode::Omitted;
 use super::permissions::*;
 use super::rejections::*;
 use super::{Condition, Need, Requirement, always, when};
@@ -242,8 +242,8 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         NativeApi::Consume => needs![always(&[READ_TOPIC], BY_TOPIC)],
         // Topics that do not exist are omitted from the response too.
         NativeApi::Metadata => needs![
-            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], LeftOut),
-            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], Omitted),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], Omitted),
         ],
         NativeApi::CreateTopic => needs![always(&[CREATE_CLUSTER, CREATE_TOPIC], BY_TOPIC)],
         NativeApi::DeleteTopic => needs![always(&[DELETE_CLUSTER, DELETE_TOPIC], BY_TOPIC)],
@@ -265,7 +265,7 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         NativeApi::GroupHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
             when(Condition::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
-            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], Omitted),
         ],
         NativeApi::GroupCommit => needs![
             always(&[READ_GROUP], BY_GROUP),
@@ -279,9 +279,9 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         NativeApi::GroupFetchOffsets => needs![
             always(&[DESCRIBE_GROUP], BY_GROUP),
             when(Condition::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
-            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], Omitted),
         ],
-        NativeApi::ListGroups => needs![always(&[DESCRIBE_CLUSTER, DESCRIBE_GROUP], LeftOut)],
+        NativeApi::ListGroups => needs![always(&[DESCRIBE_CLUSTER, DESCRIBE_GROUP], Omitted)],
         NativeApi::DescribeGroup => needs![always(&[DESCRIBE_GROUP], BY_GROUP)],
         NativeApi::DeleteGroup => needs![always(&[DELETE_GROUP], BY_GROUP)],
         NativeApi::GroupDeleteOffsets => needs![
@@ -298,7 +298,7 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         ],
         NativeApi::DescribeQueue => needs![
             always(&[DESCRIBE_GROUP], BY_GROUP),
-            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], Omitted),
         ],
         NativeApi::DescribeQueueConfigs => needs![always(&[DESCRIBE_GROUP_CONFIGS], BY_GROUP)],
         NativeApi::AlterQueueConfigs => needs![always(&[ALTER_GROUP_CONFIGS], BY_GROUP)],
@@ -321,7 +321,7 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         NativeApi::DescribeTransaction => {
             needs![always(&[DESCRIBE_TRANSACTION], BY_TRANSACTION)]
         }
-        NativeApi::ListTransactions => needs![always(&[DESCRIBE_TRANSACTION], LeftOut)],
+        NativeApi::ListTransactions => needs![always(&[DESCRIBE_TRANSACTION], Omitted)],
         // The problems of a single topic are visible to users who may describe it.
         NativeApi::Observe => needs![
             when(Condition::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),

@@ -105,7 +105,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Formats the remedy as `kafka-acls.sh` flags.
+/// Formats the fix as `kafka-acls.sh` flags.
 impl fmt::Display for AclFix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

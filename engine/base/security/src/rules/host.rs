@@ -37,7 +37,7 @@ impl Host {
 
     /// Returns whether the host includes this address.
     #[must_use]
-    pub fn has(&self, requested: IpAddr) -> bool {
+    pub fn contains(&self, requested: IpAddr) -> bool {
         let Self::Range { address, bits } = self else {
             return true;
         };
@@ -97,13 +97,16 @@ mod tests {
             ("::ffff:10.0.0.0/104", "10.1.1.1", "11.1.1.1"),
         ] {
             let parsed = Host::parse(host).unwrap();
-            assert!(parsed.has(inside.parse().unwrap()), "{host} has {inside}");
             assert!(
-                !parsed.has(outside.parse().unwrap()),
+                parsed.contains(inside.parse().unwrap()),
+                "{host} has {inside}"
+            );
+            assert!(
+                !parsed.contains(outside.parse().unwrap()),
                 "{host} must not match {outside}"
             );
         }
-        assert!(Host::parse("*").unwrap().has("::1".parse().unwrap()));
+        assert!(Host::parse("*").unwrap().contains("::1".parse().unwrap()));
     }
 
     #[test]

@@ -113,11 +113,11 @@ impl Rules {
             let of_kind = &mut by_principal
                 .entry(acl.principal.as_str().into())
                 .or_default()[kind];
-            of_kind.of(acl.pattern, &acl.name).push(Rule {
+            of_kind.entry(acl.pattern, &acl.name).push(Rule {
                 host: Host::parse(&acl.host).ok(),
                 acl: acl.clone(),
             });
-            any_principal[kind].of(acl.pattern, &acl.name);
+            any_principal[kind].entry(acl.pattern, &acl.name);
         }
         let mut hasher = DefaultHasher::new();
         policy.hash(&mut hasher);
@@ -129,9 +129,9 @@ impl Rules {
             },
             policy,
             by_principal: by_principal
-                .map(|(principal, kinds)| (principal, kinds.map(PatternsBuilder::sorted)))
+                .map(|(principal, kinds)| (principal, kinds.map(PatternsBuilder::build)))
                 .collect(),
-            any_principal: any_principal.map(PatternsBuilder::sorted),
+            any_principal: any_principal.map(PatternsBuilder::build),
         }
     }
 
@@ -197,7 +197,7 @@ impl Rules {
         }
         let rules = || {
             let of_kind = self
-                .of(subject)
+                .patterns_for(subject)
                 .flat_map(|kinds| kinds[kind_index(kind)].all());
             let rules = of_kind.flat_map(|(.., rules)| rules);
             rules.filter(|rule| rule.applies_to(subject) && covers_operation(&rule.acl, operation))
@@ -237,13 +237,13 @@ impl Rules {
         resource: Resource<'_>,
     ) -> impl Iterator<Item = &'a Rule> {
         let of_kind = self
-            .of(subject)
+            .patterns_for(subject)
             .map(move |kinds| &kinds[kind_index(resource.kind)]);
         let rules = of_kind.flat_map(move |patterns| patterns.matching(resource.name).flatten());
         rules.filter(move |rule| rule.applies_to(subject))
     }
 
-    fn of(&self, subject: Subject<'_>) -> impl Iterator<Item = &ByKind<Vec<Rule>>> {
+    fn patterns_for(&self, subject: Subject<'_>) -> impl Iterator<Item = &ByKind<Vec<Rule>>> {
         let principal = subject.principal.as_str();
         let principal = (principal != WILDCARD_PRINCIPAL).then(|| self.by_principal.get(principal));
         principal
@@ -263,7 +263,7 @@ impl Rule {
     /// applies only if it denies.
     fn applies_to(&self, subject: Subject<'_>) -> bool {
         match self.host {
-            Some(host) => host.has(subject.address),
+            Some(host) => host.contains(subject.address),
             None => self.acl.permission == Permission::Deny,
         }
     }

@@ -43,7 +43,7 @@ pub use host::{Host, HostError};
 pub use index::{Policy, Rules, RulesVersion, Verdict};
 pub use operations::operations_of;
 pub(crate) use requests::filter;
-pub use requests::{created_acl, deleted_filter, described_filter};
+pub use requests::{parse_acl_creation, parse_delete_filter, parse_describe_filter};
 
 /// The caller of an operation.
 #[derive(Clone, Copy, Debug)]

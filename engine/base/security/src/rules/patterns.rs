@@ -44,14 +44,14 @@ impl<T> Default for PatternsBuilder<T> {
 
 impl<T: Default> PatternsBuilder<T> {
     /// Returns the value of a pattern, inserting a default if needed.
-    pub(super) fn of(&mut self, pattern: PatternType, name: &str) -> &mut T {
+    pub(super) fn entry(&mut self, pattern: PatternType, name: &str) -> &mut T {
         match pattern {
             PatternType::Literal => self.literals.entry(name.into()).or_default(),
             PatternType::Prefixed => self.prefixes.entry(name.into()).or_default(),
         }
     }
 
-    pub(super) fn sorted(self) -> Patterns<T> {
+    pub(super) fn build(self) -> Patterns<T> {
         let mut prefixes: Vec<Prefix<T>> = Vec::with_capacity(self.prefixes.len());
         for (text, value) in self.prefixes {
             let mut parent = prefixes.len().checked_sub(1);
@@ -108,9 +108,9 @@ mod tests {
     fn matching_prefixes(prefixes: &[&str], name: &str) -> Vec<String> {
         let mut builder = PatternsBuilder::<String>::default();
         for prefix in prefixes {
-            *builder.of(PatternType::Prefixed, prefix) = (*prefix).to_owned();
+            *builder.entry(PatternType::Prefixed, prefix) = (*prefix).to_owned();
         }
-        let patterns = builder.sorted();
+        let patterns = builder.build();
         let mut matches: Vec<_> = patterns.matching(name).cloned().collect();
         matches.sort();
         matches
@@ -136,10 +136,10 @@ mod tests {
     #[test]
     fn literal_names_and_the_wildcard_match_once() {
         let mut builder = PatternsBuilder::<u8>::default();
-        *builder.of(PatternType::Literal, "a") = 1;
-        *builder.of(PatternType::Literal, "*") = 2;
-        *builder.of(PatternType::Prefixed, "*") = 3;
-        let patterns = builder.sorted();
+        *builder.entry(PatternType::Literal, "a") = 1;
+        *builder.entry(PatternType::Literal, "*") = 2;
+        *builder.entry(PatternType::Prefixed, "*") = 3;
+        let patterns = builder.build();
         let matching = |name| patterns.matching(name).copied().collect::<Vec<_>>();
         assert_eq!(matching("a"), [1, 2]);
         assert_eq!(matching("b"), [2]);

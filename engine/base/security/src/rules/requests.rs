@@ -20,7 +20,7 @@ const MATCH: i8 = 2;
 /// # Errors
 /// `INVALID_REQUEST` if the resource name, principal or host is invalid, or a code is unknown or
 /// valid only in filters.
-pub fn created_acl(request: &AclCreation) -> Result<Acl, Rejection> {
+pub fn parse_acl_creation(request: &AclCreation) -> Result<Acl, Rejection> {
     let acl = Acl {
         resource: decode_known(
             "resource type",
@@ -49,7 +49,7 @@ pub fn created_acl(request: &AclCreation) -> Result<Acl, Rejection> {
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn described_filter(request: &DescribeAclsRequest) -> Result<AclFilter, Rejection> {
+pub fn parse_describe_filter(request: &DescribeAclsRequest) -> Result<AclFilter, Rejection> {
     filter(
         [
             request.resource_type_filter,
@@ -69,7 +69,7 @@ pub fn described_filter(request: &DescribeAclsRequest) -> Result<AclFilter, Reje
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn deleted_filter(request: &DeleteAclsFilter) -> Result<AclFilter, Rejection> {
+pub fn parse_delete_filter(request: &DeleteAclsFilter) -> Result<AclFilter, Rejection> {
     filter(
         [
             request.resource_type_filter,
@@ -148,12 +148,12 @@ mod tests {
 
     #[test]
     fn invalid_rules_are_rejected_individually() {
-        let acl = created_acl(&creation()).unwrap();
+        let acl = parse_acl_creation(&creation()).unwrap();
         assert_eq!(acl.operation, Operation::Read);
         let rejected = |change: fn(&mut AclCreation)| {
             let mut request = creation();
             change(&mut request);
-            created_acl(&request).map_err(|rejection| rejection.code)
+            parse_acl_creation(&request).map_err(|rejection| rejection.code)
         };
         let changes: [fn(&mut AclCreation); 10] = [
             |it| it.resource_name.clear(),
@@ -183,7 +183,7 @@ mod tests {
             operation: ANY,
             permission_type: ANY,
         };
-        assert_eq!(described_filter(&request), Ok(AclFilter::ALL));
+        assert_eq!(parse_describe_filter(&request), Ok(AclFilter::ALL));
         let request = DeleteAclsFilter {
             resource_type_filter: 2,
             resource_name_filter: Some("orders".to_owned()),
@@ -193,13 +193,13 @@ mod tests {
             operation: 3,
             permission_type: ANY,
         };
-        let filter = deleted_filter(&request).unwrap();
+        let filter = parse_delete_filter(&request).unwrap();
         assert_eq!(filter.pattern, PatternFilter::Match);
-        assert!(filter.matches(&created_acl(&creation()).unwrap()));
+        assert!(filter.matches(&parse_acl_creation(&creation()).unwrap()));
         let unknown = DeleteAclsFilter {
             operation: 0,
             ..request
         };
-        assert!(deleted_filter(&unknown).is_err());
+        assert!(parse_delete_filter(&unknown).is_err());
     }
 }

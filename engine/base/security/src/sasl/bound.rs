@@ -77,7 +77,7 @@ impl BoundLogin {
 
     /// Returns the user name that the client claimed.
     #[must_use]
-    pub fn claimed(&self) -> &str {
+    pub fn claimed_user(&self) -> &str {
         self.pending.user()
     }
 
@@ -124,7 +124,7 @@ mod tests {
             BoundLogin::begin(message.as_bytes(), key, &users, &decoy, [0; NONCE_LEN])
         };
         let login = begin("p=tls-exporter,,n=alice,r=abc", &[1; LOGIN_KEY_LEN]).unwrap();
-        assert_eq!(login.claimed(), "alice");
+        assert_eq!(login.claimed_user(), "alice");
         let server_first = String::from_utf8(login.challenge().to_vec()).unwrap();
         let nonces = server_first.split(',').next().unwrap();
         let last = |key: [u8; LOGIN_KEY_LEN]| {

@@ -18,7 +18,7 @@ pub enum LoginFailure {
     Malformed(&'static str),
     /// The authorization id names another user.
     #[error("the client tried to act as another user")]
-    OtherAuthorized,
+    AuthzidMismatch,
     /// The user does not exist.
     #[error("there is no such user")]
     UnknownUser,
@@ -154,7 +154,7 @@ impl Exchange {
                 Ok(Outcome::Continue(Self::Scram(Box::new(pending)), challenge))
             }
             (Self::Initial, Mechanism::OauthBearer) => Ok(match token(now, message, verifiers) {
-                Ok(proven) => Outcome::Authenticated(proven),
+                Ok(authenticated) => Outcome::Authenticated(authenticated),
                 Err(failure) => Outcome::Continue(Self::TokenRejected(failure), REJECTION.to_vec()),
             }),
             (Self::Scram(pending), _) => proof(&pending, message, verifiers),
@@ -211,11 +211,14 @@ fn token(
     message: &[u8],
     verifiers: &Verifiers<'_>,
 ) -> Result<Authenticated, LoginFailure> {
-    let BearerMessage { authorized, token } = BearerMessage::parse(message)?;
+    let BearerMessage {
+        authorization_id: authorized,
+        token,
+    } = BearerMessage::parse(message)?;
     let verifier = verifiers.tokens.ok_or(LoginFailure::NoIssuer)?;
     let verified = verifier.verify(&token, now.unix_ms)?;
     if authorized.is_some_and(|authzid| authzid != verified.subject) {
-        return Err(LoginFailure::OtherAuthorized);
+        return Err(LoginFailure::AuthzidMismatch);
     }
     Ok(Authenticated {
         user: verified.subject,

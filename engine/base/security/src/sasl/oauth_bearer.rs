@@ -14,7 +14,7 @@ pub(super) const REJECTION: &[u8] = br#"{"status":"invalid_token"}"#;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct BearerMessage {
     /// The authorization id, if the client sent one.
-    pub(crate) authorized: Option<String>,
+    pub(crate) authorization_id: Option<String>,
     pub(crate) token: Secret,
 }
 
@@ -29,7 +29,7 @@ impl BearerMessage {
         let message = message.strip_suffix(&[SEPARATOR, SEPARATOR])?;
         let mut parts = message.split(|byte| *byte == SEPARATOR);
         let header = std::str::from_utf8(parts.next()?).ok()?;
-        let authorized = match header.strip_prefix("n,")?.strip_suffix(',')? {
+        let authorization_id = match header.strip_prefix("n,")?.strip_suffix(',')? {
             "" => None,
             authzid => Some(sasl_name(authzid.strip_prefix("a=")?)?),
         };
@@ -42,7 +42,10 @@ impl BearerMessage {
             }
         }
         let token = token?;
-        Some(Self { authorized, token })
+        Some(Self {
+            authorization_id,
+            token,
+        })
     }
 }
 
@@ -63,7 +66,7 @@ mod tests {
         let plain = parse("n,,\x01auth=Bearer a.b.c\x01\x01").unwrap();
         assert_eq!(plain.token, token());
         let full = parse("n,a=al=2Cice,\x01traceId=1=2\x01auth=bearer a.b.c\x01\x01").unwrap();
-        assert_eq!(full.authorized.as_deref(), Some("al,ice"));
+        assert_eq!(full.authorization_id.as_deref(), Some("al,ice"));
         assert_eq!(full.token, token());
         for malformed in [
             "",

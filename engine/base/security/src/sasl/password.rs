@@ -67,8 +67,8 @@ impl PasswordCache {
         if self.tags.len() >= MAX_CACHED {
             self.tags.clear();
         }
-        let mark = self.tag(check);
-        self.tags.insert(check.message.user.clone(), mark);
+        let tag = self.tag(check);
+        self.tags.insert(check.message.user.clone(), tag);
     }
 
     fn tag(&self, check: &PlainCheck) -> PasswordTag {
@@ -89,7 +89,7 @@ impl PasswordCache {
 
 impl fmt::Debug for PasswordCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "GoodPasswords({})", self.tags.len())
+        write!(f, "PasswordCache({})", self.tags.len())
     }
 }
 

@@ -14,7 +14,7 @@ impl PlainMessage {
     /// Parses the three parts. User and password must not be empty. An authorization id that
     /// differs from the user is rejected (CVE-2017-12610).
     pub(crate) fn parse(message: &[u8]) -> Result<Self, LoginFailure> {
-        let [authorized, user, password] = Self::parts(message)?;
+        let [authorization_id, user, password] = Self::parts(message)?;
         if user.is_empty() || password.is_empty() {
             return Err(LoginFailure::Malformed("a user and a password"));
         }
@@ -23,8 +23,8 @@ impl PlainMessage {
         let is_text = text(password).map(Secret::from).is_some();
         let user = text(user).filter(|_| is_text);
         let user = user.ok_or(LoginFailure::Malformed("text in UTF-8"))?;
-        if !authorized.is_empty() && authorized != user.as_bytes() {
-            return Err(LoginFailure::OtherAuthorized);
+        if !authorization_id.is_empty() && authorization_id != user.as_bytes() {
+            return Err(LoginFailure::AuthzidMismatch);
         }
         let password = Secret::new(password.to_vec());
         Ok(Self { user, password })
@@ -32,7 +32,7 @@ impl PlainMessage {
 
     /// Returns the claimed user name, or `None` if the message does not have three parts, because
     /// any part could then be the password.
-    pub(crate) fn claimed(message: &[u8]) -> Option<String> {
+    pub(crate) fn claimed_user(message: &[u8]) -> Option<String> {
         let [_, user, _] = Self::parts(message).ok()?;
         Some(String::from_utf8_lossy(user).into_owned())
     }
@@ -57,7 +57,7 @@ mod tests {
         };
         assert_eq!(parse("\0alice\0s,=\"ü"), Ok(valid));
         assert!(parse("alice\0alice\0p").is_ok());
-        assert_eq!(parse("admin\0alice\0p"), Err(LoginFailure::OtherAuthorized));
+        assert_eq!(parse("admin\0alice\0p"), Err(LoginFailure::AuthzidMismatch));
         for malformed in [
             "",
             "alice",

@@ -11,7 +11,7 @@ use subtle::{Choice, ConstantTimeEq};
 
 use super::{ClientFinal, ClientFirst, LoginFailure};
 use crate::Secret;
-use crate::credentials::{DEFAULT_ITERATIONS, Functions, SALT_LEN, from_password};
+use crate::credentials::{DEFAULT_ITERATIONS, HashFunctions, SALT_LEN, from_password};
 
 /// Random bytes in the broker's part of a nonce. They are sent in base64, which has no commas, and
 /// are never reused.
@@ -47,16 +47,16 @@ impl Decoy {
 
     /// Returns a fake credential for a user. No known password matches it.
     pub(super) fn credential(&self, user: &str, mechanism: ScramMechanism) -> ScramCredential {
-        let drawn = |label: &str| {
+        let derive = |label: &str| {
             let text = format!("{label} {} {user}", mechanism.number());
             hmac::sign(&self.0, text.as_bytes()).as_ref().to_vec()
         };
-        let cut = |label: &str, len| drawn(label)[..len].to_vec();
+        let derive_prefix = |label: &str, len| derive(label)[..len].to_vec();
         ScramCredential {
             iterations: DEFAULT_ITERATIONS,
-            salt: cut("salt", SALT_LEN),
-            stored_key: cut("stored key", mechanism.hash_len()),
-            server_key: cut("server key", mechanism.hash_len()),
+            salt: derive_prefix("salt", SALT_LEN),
+            stored_key: derive_prefix("stored key", mechanism.hash_len()),
+            server_key: derive_prefix("server key", mechanism.hash_len()),
         }
     }
 }
@@ -78,11 +78,11 @@ impl PendingProof {
         nonce: [u8; NONCE_LEN],
     ) -> Result<Self, LoginFailure> {
         if first
-            .authorized
+            .authorization_id
             .as_ref()
             .is_some_and(|authzid| *authzid != first.user)
         {
-            return Err(LoginFailure::OtherAuthorized);
+            return Err(LoginFailure::AuthzidMismatch);
         }
         let fake = decoy.credential(&first.user, mechanism);
         let stored = stored(&first.user);
@@ -185,7 +185,7 @@ impl PendingProof {
         if last.nonce != self.nonce && repeated != Some(self.nonce.as_str()) {
             return Err(LoginFailure::Nonce);
         }
-        let functions = Functions::for_mechanism(self.mechanism);
+        let functions = HashFunctions::for_mechanism(self.mechanism);
         let (first, server_first, last_bare) =
             (&self.first_bare, &self.server_first, last.without_proof);
         let messages = format!("{first},{server_first},{last_bare}");
@@ -238,32 +238,32 @@ mod tests {
         ..SHA_256
     };
 
-    fn pending_proof(declared: &TestVector, exists: bool) -> PendingProof {
-        let salt = BASE64_STANDARD.decode(declared.salt).unwrap();
+    fn pending_proof(vector: &TestVector, exists: bool) -> PendingProof {
+        let salt = BASE64_STANDARD.decode(vector.salt).unwrap();
         let rounds = NonZeroU32::new(4_096).unwrap();
         let password = Secret::from("pencil".to_owned());
-        let credential = from_password(declared.mechanism, &password, &salt, rounds);
-        let first = ClientFirst::parse(declared.first.as_bytes()).unwrap();
+        let credential = from_password(vector.mechanism, &password, &salt, rounds);
+        let first = ClientFirst::parse(vector.first.as_bytes()).unwrap();
         PendingProof {
-            mechanism: declared.mechanism,
+            mechanism: vector.mechanism,
             user: first.user.clone(),
             credential,
             exists,
             header: first.header.as_bytes().to_vec(),
             first_bare: first.bare.to_owned(),
-            server_first: format!("r={},s={},i=4096", declared.nonces, declared.salt),
-            nonce: declared.nonces.to_owned(),
+            server_first: format!("r={},s={},i=4096", vector.nonces, vector.salt),
+            nonce: vector.nonces.to_owned(),
             client_nonce: first.nonce.to_owned(),
         }
     }
 
     #[test]
     fn the_rfc_7677_example_passes() {
-        for declared in [SHA_256, SHA_512] {
-            let response = pending_proof(&declared, true)
-                .finish(declared.last.as_bytes())
+        for vector in [SHA_256, SHA_512] {
+            let response = pending_proof(&vector, true)
+                .finish(vector.last.as_bytes())
                 .unwrap();
-            assert_eq!(String::from_utf8(response).unwrap(), declared.response);
+            assert_eq!(String::from_utf8(response).unwrap(), vector.response);
         }
     }
 

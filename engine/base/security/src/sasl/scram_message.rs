@@ -17,7 +17,7 @@ pub(crate) struct ClientFirst<'a> {
     pub(crate) bare: &'a str,
     pub(crate) user: String,
     /// The authorization id, if the client sent one.
-    pub(crate) authorized: Option<String>,
+    pub(crate) authorization_id: Option<String>,
     pub(crate) nonce: &'a str,
 }
 
@@ -48,7 +48,7 @@ impl<'a> ClientFirst<'a> {
     fn parts(message: &'a str) -> Option<Self> {
         let authorization = message.strip_prefix("n,")?;
         let (authzid, bare) = authorization.split_once(',')?;
-        let authorized = match authzid {
+        let authorization_id = match authzid {
             "" => None,
             authzid => Some(sasl_name(authzid.strip_prefix("a=")?)?),
         };
@@ -63,7 +63,7 @@ impl<'a> ClientFirst<'a> {
             header,
             bare,
             user,
-            authorized,
+            authorization_id,
             nonce,
         })
     }
@@ -92,9 +92,9 @@ impl<'a> ClientFinal<'a> {
 }
 
 /// Unescapes a name: `=2C` is a comma and `=3D` an equals sign. Any other use of `=` is invalid.
-pub(super) fn sasl_name(written: &str) -> Option<String> {
-    let mut name = String::with_capacity(written.len());
-    let mut parts = written.split('=');
+pub(super) fn sasl_name(text: &str) -> Option<String> {
+    let mut name = String::with_capacity(text.len());
+    let mut parts = text.split('=');
     name.push_str(parts.next()?);
     for part in parts {
         let (escaped, rest) = match part.split_at_checked(2)? {
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(first.header, "n,a=admin,");
         assert_eq!(first.bare, "n=ali=2Cce,r=abc,x=1");
         assert_eq!((first.user.as_str(), first.nonce), ("ali,ce", "abc"));
-        assert_eq!(first.authorized.as_deref(), Some("admin"));
+        assert_eq!(first.authorization_id.as_deref(), Some("admin"));
         assert!(!first.is_token());
         assert!(parse("n,,n=id,r=abc,tokenauth=true").unwrap().is_token());
         for malformed in [

@@ -188,7 +188,7 @@ impl Session {
                 }
             },
             State::Open(login) => match api {
-                Some(ApiKey::SaslHandshake) if login.may_renew(now) => Admission::Login,
+                Some(ApiKey::SaslHandshake) if login.may_reauthenticate(now) => Admission::Login,
                 _ if login.is_expired(now) => Admission::Close(CloseReason::Expired),
                 Some(ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) => {
                     Admission::IllegalState { closes: false }
@@ -260,7 +260,7 @@ impl Session {
     /// Returns the user name in a login's first message, for logging. Returns `None` for a token,
     /// and for a malformed message, because any part of that could be the password.
     #[must_use]
-    pub fn claimed(&self, message: &[u8]) -> Option<String> {
+    pub fn claimed_user(&self, message: &[u8]) -> Option<String> {
         let State::LoggingIn {
             mechanism,
             exchange: Exchange::Initial,
@@ -270,7 +270,7 @@ impl Session {
             return None;
         };
         match mechanism {
-            Mechanism::Plain => PlainMessage::claimed(message),
+            Mechanism::Plain => PlainMessage::claimed_user(message),
             Mechanism::Scram(_) => ClientFirst::parse(message).ok().map(|first| first.user),
             Mechanism::OauthBearer => None,
         }
@@ -305,8 +305,9 @@ impl Session {
             Err(failure) => {
                 return Progress::Response(AuthenticateResponse::rejection(mechanism, failure));
             }
-            Ok(Outcome::Authenticated(proven)) => {
-                let response = self.open(now, mechanism, previous, proven, verifiers.settings);
+            Ok(Outcome::Authenticated(authenticated)) => {
+                let response =
+                    self.open(now, mechanism, previous, authenticated, verifiers.settings);
                 return Progress::Response(response);
             }
             Ok(Outcome::Continue(exchange, challenge)) => {
@@ -336,7 +337,9 @@ impl Session {
                 exchange: Exchange::Password,
                 previous,
             } => match password.verdict(now, verifiers) {
-                Ok(proven) => self.open(now, mechanism, previous, proven, verifiers.settings),
+                Ok(authenticated) => {
+                    self.open(now, mechanism, previous, authenticated, verifiers.settings)
+                }
                 Err(failure) => AuthenticateResponse::rejection(mechanism, failure),
             },
             _ => AuthenticateResponse::illegal_state(),
@@ -388,22 +391,22 @@ impl Session {
         now: Now,
         mechanism: Mechanism,
         previous: Option<Login>,
-        proven: Authenticated,
+        authenticated: Authenticated,
         settings: &SaslSettings,
     ) -> AuthenticateResponse {
-        let principal = Principal::user(&proven.user);
+        let principal = Principal::user(&authenticated.user);
         if previous.is_some_and(|previous| previous.principal != principal) {
             return AuthenticateResponse::rejection(mechanism, LoginFailure::UserChanged);
         }
-        let lifetime_ms = settings.lifetime_ms(proven.remaining_ms);
+        let lifetime_ms = settings.lifetime_ms(authenticated.remaining_ms);
         self.state = State::Open(Login {
             principal,
             mechanism: Some(mechanism),
-            source: proven.source,
-            started_ms: now.steady_ms,
-            expires_ms: lifetime_ms.map(|lifetime| now.steady_ms.saturating_add(lifetime)),
+            source: authenticated.source,
+            started_ms: now.monotonic_ms,
+            expires_ms: lifetime_ms.map(|lifetime| now.monotonic_ms.saturating_add(lifetime)),
         });
-        AuthenticateResponse::success(proven.response, lifetime_ms)
+        AuthenticateResponse::success(authenticated.response, lifetime_ms)
     }
 }
 
@@ -414,15 +417,15 @@ impl Default for Session {
 }
 
 impl Login {
-    fn may_renew(&self, now: Now) -> bool {
+    fn may_reauthenticate(&self, now: Now) -> bool {
         let has_interval_elapsed =
-            now.steady_ms.saturating_sub(self.started_ms) >= LOGIN_INTERVAL_MS;
+            now.monotonic_ms.saturating_sub(self.started_ms) >= LOGIN_INTERVAL_MS;
         self.expires_ms.is_some() && (has_interval_elapsed || self.is_expired(now))
     }
 
     fn is_expired(&self, now: Now) -> bool {
         self.expires_ms
-            .is_some_and(|expires_ms| now.steady_ms >= expires_ms)
+            .is_some_and(|expires_ms| now.monotonic_ms >= expires_ms)
     }
 }
 

@@ -74,12 +74,8 @@ impl Claims {
 
     /// Returns the token's remaining lifetime. A token that has just expired stays valid within the
     /// allowed clock skew.
-    pub(super) fn remaining_ms(
-        &self,
-        now_ms: i64,
-        clock_difference_ms: i64,
-    ) -> Result<u64, TokenError> {
-        let latest_start = now_ms.saturating_add(clock_difference_ms);
+    pub(super) fn remaining_ms(&self, now_ms: i64, clock_skew_ms: i64) -> Result<u64, TokenError> {
+        let latest_start = now_ms.saturating_add(clock_skew_ms);
         let start_ms = self
             .not_before_ms
             .unwrap_or(self.issued_ms)
@@ -89,13 +85,15 @@ impl Claims {
         }
         let remaining = match self.expires_ms.saturating_sub(now_ms) {
             remaining @ 1.. => remaining,
-            overdue => overdue.saturating_add(clock_difference_ms),
+            overdue => overdue.saturating_add(clock_skew_ms),
         };
         let remaining = u64::try_from(remaining)
             .ok()
             .filter(|remaining| *remaining > 0);
-        let is_span = self.issued_ms <= self.expires_ms;
-        remaining.filter(|_| is_span).ok_or(TokenError::Expired)
+        let is_valid_period = self.issued_ms <= self.expires_ms;
+        remaining
+            .filter(|_| is_valid_period)
+            .ok_or(TokenError::Expired)
     }
 }
 

@@ -229,10 +229,15 @@ impl Key {
 
     /// Returns whether the signature is valid for this key. ring accepts only RSA keys of 2,048 to
     /// 8,192 bits.
-    pub(super) fn verifies(&self, algorithm: Algorithm, message: &[u8], signed: &[u8]) -> bool {
+    pub(super) fn verifies(
+        &self,
+        algorithm: Algorithm,
+        message: &[u8],
+        signature_bytes: &[u8],
+    ) -> bool {
         let verify_with = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8]| {
             let key = UnparsedPublicKey::new(algorithm, key);
-            key.verify(message, signed).is_ok()
+            key.verify(message, signature_bytes).is_ok()
         };
         match (&self.material, algorithm) {
             (Material::Rsa { modulus, exponent }, _) => algorithm.rsa().is_some_and(|parameters| {
@@ -240,7 +245,7 @@ impl Key {
                     n: modulus,
                     e: exponent,
                 };
-                key.verify(parameters, message, signed).is_ok()
+                key.verify(parameters, message, signature_bytes).is_ok()
             }),
             (Material::P256(point), Algorithm::Es256) => {
                 verify_with(&signature::ECDSA_P256_SHA256_FIXED, point)
@@ -249,7 +254,7 @@ impl Key {
                 verify_with(&signature::ECDSA_P384_SHA384_FIXED, point)
             }
             (Material::P521(point), Algorithm::Es512) => {
-                verify_p521(point, message, signed).is_ok()
+                verify_p521(point, message, signature_bytes).is_ok()
             }
             (Material::Ed25519(key), Algorithm::EdDsa) => verify_with(&signature::ED25519, key),
             _ => false,
@@ -285,7 +290,14 @@ fn decode_leniently(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Verifies an ES512 signature, which ring does not support.
-fn verify_p521(point: &[u8], message: &[u8], signed: &[u8]) -> Result<(), p521::ecdsa::Error> {
+fn verify_p521(
+    point: &[u8],
+    message: &[u8],
+    signature_bytes: &[u8],
+) -> Result<(), p521::ecdsa::Error> {
     let key = p521::ecdsa::VerifyingKey::from_sec1_bytes(point)?;
-    key.verify(message, &p521::ecdsa::Signature::from_slice(signed)?)
+    key.verify(
+        message,
+        &p521::ecdsa::Signature::from_slice(signature_bytes)?,
+    )
 }

@@ -65,8 +65,10 @@ impl KeyRefresh {
 
     /// Moves the next load forward because a token named an unknown key.
     pub fn on_missing_key(&mut self) {
-        if let Some(read) = self.loaded_ms {
-            self.due_ms = self.due_ms.min(read.saturating_add(MISSING_KEY_PAUSE_MS));
+        if let Some(loaded_ms) = self.loaded_ms {
+            self.due_ms = self
+                .due_ms
+                .min(loaded_ms.saturating_add(MISSING_KEY_PAUSE_MS));
         }
     }
 }

@@ -114,8 +114,8 @@ impl KeySetSource {
     }
 }
 
-fn check_authority(ca: &str) -> Result<(), &'static str> {
-    let address = ca.rsplit('@').next().unwrap_or(ca);
+fn check_authority(authority: &str) -> Result<(), &'static str> {
+    let address = authority.rsplit('@').next().unwrap_or(authority);
     let (host, port) = match address.rsplit_once(':') {
         Some((host, port)) if !address.ends_with(']') => (host, Some(port)),
         _ => (address, None),

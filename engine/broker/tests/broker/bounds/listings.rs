@@ -38,7 +38,7 @@ fn pipeline(kafka: &mut Kafka, api: ApiKey, version: i16, requests: Vec<Request>
     }
 }
 
-fn filled() -> (Rig, Kafka) {
+fn populated_rig() -> (Rig, Kafka) {
     let rig = Rig::start_with(|config| {
         config.cores = Cores::Count(1.try_into().unwrap());
         config.offsets_topic_num_partitions = 10.try_into().unwrap();
@@ -126,7 +126,7 @@ fn assert_yields<T>(rig: &Rig, label: &str, send: impl FnOnce() -> T) -> T {
 
 #[test]
 fn large_requests_yield_and_get_complete_responses() {
-    let (rig, mut kafka) = filled();
+    let (rig, mut kafka) = populated_rig();
     for (version, request) in large_requests() {
         let name = request.api().name();
         let entries = match assert_yields(&rig, name, || kafka.call(version, request)) {

@@ -22,12 +22,12 @@ fn fetches_that_wait_for_min_bytes_make_room_for_other_consumers() {
         min_bytes: 1 << 20,
         ..fetch_request("t", [(0, 0)])
     };
-    let mut patient: Vec<_> = (0..20).map(|_| connect()).collect();
-    for kafka in &mut patient {
+    let mut waiting_clients: Vec<_> = (0..20).map(|_| connect()).collect();
+    for kafka in &mut waiting_clients {
         kafka.send(FETCH, waiting.clone());
     }
     // A response proves that they hold the whole budget, and comes long before `max_wait_ms`.
-    patient[0].receive(ApiKey::Fetch, FETCH);
+    waiting_clients[0].receive(ApiKey::Fetch, FETCH);
     assert!(!kafka.fetch("t", 0, 0).records.is_empty());
 }
 

@@ -15,7 +15,7 @@ use millrace_testkit::client::{
     FETCH, PRODUCE, batch, fetch_request, fetched, produce_request, records, single_result,
 };
 
-use super::site::{Connection, DENY_READ, MAY_READ, Site, TOPIC, VALUE, connect};
+use super::site::{ALLOW_READ, Connection, DENY_READ, Site, TOPIC, VALUE, connect};
 use crate::logins::{connect_as, password_of};
 
 /// How a client of a listener proves who it is.
@@ -102,7 +102,7 @@ impl ListenerCase {
         }
     }
 
-    /// Connects with the door's credentials.
+    /// Connects with the listener's credentials.
     fn connect_authenticated(self, site: &Site) -> KafkaClient {
         let user = (self.identity == Identity::Certificate).then_some("alice");
         let mut client = KafkaClient::connect(site, self.uses_tls, user);
@@ -217,9 +217,9 @@ async fn every_kafka_listener_serves_only_callers_with_permissions() {
         let mut client = case.connect_authenticated(&site);
         for (rules, expected) in [
             (&[][..], Outcome::Denied),
-            (&[MAY_READ], Outcome::Served),
-            (&[MAY_READ, DENY_READ], Outcome::Denied),
-            (&[MAY_READ], Outcome::Served),
+            (&[ALLOW_READ], Outcome::Served),
+            (&[ALLOW_READ, DENY_READ], Outcome::Denied),
+            (&[ALLOW_READ], Outcome::Served),
         ] {
             site.set_acls(case.principal(), rules).await;
             assert_eq!(client.read(), expected, "{case:?}, {rules:?}");
@@ -266,13 +266,13 @@ async fn a_native_stream_ends_with_its_permission() {
     let alice = connect_as(&site.rig, "alice").await;
     assert_rejected(&alice, "a user without permissions").await;
     for deletes_user in [false, true] {
-        site.set_acls("alice", &[MAY_READ]).await;
+        site.set_acls("alice", &[ALLOW_READ]).await;
         let options = ConsumerOptions::new(TOPIC).from(OffsetSpec::Earliest);
         let mut consumer = alice.consumer(options).await.unwrap();
         assert!(!crate::rig::drain(&mut consumer).await.is_empty());
         match deletes_user {
             true => site.admin.delete_user("alice").await.unwrap(),
-            false => site.set_acls("alice", &[MAY_READ, DENY_READ]).await,
+            false => site.set_acls("alice", &[ALLOW_READ, DENY_READ]).await,
         }
         site.produce(TOPIC, "too late").await;
         assert!(

@@ -37,7 +37,7 @@ const FILTERED: [&str; 4] = [
 ];
 
 /// The routes that need only the Describe permission on the topic.
-const DESCRIBING: [&str; 2] = [
+const DESCRIBE_ONLY: [&str; 2] = [
     "GET /api/v1/topics/{topic}",
     "GET /api/v1/topics/{topic}/partitions",
 ];
@@ -163,7 +163,7 @@ async fn every_route_applies_the_acls_to_every_way_to_log_in() {
                 assert_no_leak(&route, &text);
                 let route = route.as_str();
                 let is_served =
-                    FILTERED.contains(&route) || may_describe && DESCRIBING.contains(&route);
+                    FILTERED.contains(&route) || may_describe && DESCRIBE_ONLY.contains(&route);
                 let expected: &[u16] = match route {
                     _ if is_public(route) => &[200, 400, 404],
                     _ if is_served => &[200],

@@ -20,7 +20,7 @@ use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::json;
 
-use crate::logins::{connect_as, password_of, stored};
+use crate::logins::{connect_as, password_of, stored_passwords};
 use crate::rig::{Rig, produce, producer};
 
 pub(super) const TOPIC: &str = "orders";
@@ -175,7 +175,7 @@ impl Site {
         let admin = connect_as(&rig, "admin").await;
         if config.bootstrap_user.0.is_some() {
             admin
-                .create_user("alice", stored("alice"), false)
+                .create_user("alice", stored_passwords("alice"), false)
                 .await
                 .unwrap();
         }
@@ -222,7 +222,7 @@ impl Site {
 }
 
 /// The ACL that allows reading.
-pub(super) const MAY_READ: (Permission, Operation) = (Permission::Allow, Operation::Read);
+pub(super) const ALLOW_READ: (Permission, Operation) = (Permission::Allow, Operation::Read);
 
 /// The ACL that denies reading.
 pub(super) const DENY_READ: (Permission, Operation) = (Permission::Deny, Operation::Read);

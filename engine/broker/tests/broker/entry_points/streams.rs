@@ -5,8 +5,8 @@ use std::time::Duration;
 use millrace_client::ProducerRecord;
 
 use super::browser::{Browser, Method, Response};
-use super::site::{DENY_READ, MAY_READ, Site, TOPIC};
-use crate::logins::stored;
+use super::site::{ALLOW_READ, DENY_READ, Site, TOPIC};
+use crate::logins::stored_passwords;
 use crate::rig::producer;
 
 /// A topic whose search results and first value exceed the socket buffers, so that their responses
@@ -119,10 +119,10 @@ async fn every_stream_ends_with_its_permission() {
         let case = format!("{method:?}-{revocation:?}");
         let principal = method.principal(&case);
         site.admin
-            .create_user(&case, stored(&case), false)
+            .create_user(&case, stored_passwords(&case), false)
             .await
             .unwrap();
-        site.set_acls(&principal, &[MAY_READ]).await;
+        site.set_acls(&principal, &[ALLOW_READ]).await;
         let browser = match revocation {
             Revocation::TokenExpired => {
                 Browser::anonymous(&site).with_token(&site.keys.token(&case, 6))
@@ -131,11 +131,11 @@ async fn every_stream_ends_with_its_permission() {
         };
         let streams = Streams::open(&browser);
         match revocation {
-            Revocation::DenyRule => site.set_acls(&principal, &[MAY_READ, DENY_READ]).await,
+            Revocation::DenyRule => site.set_acls(&principal, &[ALLOW_READ, DENY_READ]).await,
             Revocation::RuleRemoved => site.set_acls(&principal, &[]).await,
             Revocation::PasswordChanged => site
                 .admin
-                .change_password(&case, stored("other"))
+                .change_password(&case, stored_passwords("other"))
                 .await
                 .unwrap(),
             Revocation::UserDeleted => site.admin.delete_user(&case).await.unwrap(),
@@ -157,11 +157,11 @@ async fn every_stream_ends_with_its_permission() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_stream_outlasts_a_change_that_keeps_its_permission() {
     let site = start().await;
-    site.set_acls("alice", &[MAY_READ]).await;
+    site.set_acls("alice", &[ALLOW_READ]).await;
     let mut streams = Streams::open(&Browser::for_user(&site, "alice", Method::Session));
     streams.follow.skip_to("event: progress");
     site.admin
-        .create_user("bob", stored("bob"), false)
+        .create_user("bob", stored_passwords("bob"), false)
         .await
         .unwrap();
     site.set_acls("bob", &[DENY_READ]).await;
@@ -178,7 +178,7 @@ async fn every_anonymous_stream_ends_with_the_first_user() {
     fill(&site).await;
     let streams = Streams::open(&Browser::anonymous(&site));
     site.admin
-        .create_user("admin", stored("admin"), false)
+        .create_user("admin", stored_passwords("admin"), false)
         .await
         .unwrap();
     site.produce(TOPIC, "too late").await;

@@ -45,7 +45,7 @@ impl ShareConsumer {
             kafka,
             version: 2,
             topic,
-            next: opening(group, member, topic, partitions),
+            next: initial_fetch(group, member, topic, partitions),
         }
     }
 
@@ -104,7 +104,7 @@ impl ShareConsumer {
 }
 
 /// Returns a ShareFetch that opens a session, does not wait, and has a strict limit of 500 records.
-pub(crate) fn opening(
+pub(crate) fn initial_fetch(
     group: &str,
     member: &str,
     topic: TopicId,

@@ -95,7 +95,8 @@ fn a_throttled_consumer_acknowledges_but_acquires_nothing() {
         "consumer_byte_rate",
         Some(1_000.0),
     );
-    let mut a = ShareConsumer::with_connection(connect(&rig).called("slow"), "g", "a", "t", &[0]);
+    let mut a =
+        ShareConsumer::with_connection(connect(&rig).with_client_id("slow"), "g", "a", "t", &[0]);
     a.take(1);
     a.next.topics = vec![acknowledgements(a.topic, 0, &[(0, 0, &[RELEASE])])];
     let response = a.fetch();

@@ -23,7 +23,7 @@ fn start_with_long_locks(records: usize) -> Rig {
 }
 
 /// Sends a fetch for 1,000 bytes, and returns when it has locked one record.
-fn waiting(rig: &Rig, change: impl FnOnce(&mut ShareFetchRequest)) -> ShareConsumer {
+fn start_waiting_fetch(rig: &Rig, change: impl FnOnce(&mut ShareFetchRequest)) -> ShareConsumer {
     let locks = || metric(rig, "millrace_share_records_in_flight");
     let (mut consumer, before) = (ShareConsumer::new(rig, "a", &[0]), locks());
     // This is longer than the socket's timeout.
@@ -40,7 +40,7 @@ fn enough_bytes_or_a_limit_end_the_wait() {
         [(500, 500, 9_999, 3), (1, 2, 9_999, 2), (500, 500, 1_000, 1)]
     {
         let rig = start_with_long_locks(1);
-        let mut a = waiting(&rig, |it| {
+        let mut a = start_waiting_fetch(&rig, |it| {
             (it.max_records, it.max_bytes) = (max_records, max_bytes)
         });
         let second = batch(&["x".repeat(value_len).as_str(); 2]);
@@ -69,7 +69,7 @@ fn a_redelivery_ends_the_wait_and_is_sent_separately() {
     let rig = start_with_long_locks(2);
     let mut b = ShareConsumer::new(&rig, "b", &[0]);
     b.take(1);
-    let mut a = waiting(&rig, |_| {});
+    let mut a = start_waiting_fetch(&rig, |_| {});
     drop(b);
     assert_eq!(acquired(&a.receive_fetch()), [(1, 1)]);
     assert_eq!(acquired(&a.fetch()), [(0, 2)]);
@@ -78,7 +78,7 @@ fn a_redelivery_ends_the_wait_and_is_sent_separately() {
 #[test]
 fn a_disconnect_during_the_wait_does_not_count_as_a_delivery() {
     let rig = start_with_long_locks(1);
-    drop(waiting(&rig, |_| {}));
+    drop(start_waiting_fetch(&rig, |_| {}));
     assert_eq!(ShareConsumer::new(&rig, "b", &[0]).take(1), [(0, 1)]);
 }
 

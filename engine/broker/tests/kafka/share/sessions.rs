@@ -48,7 +48,7 @@ fn both_apis_and_all_connections_share_one_epoch() {
     );
     a.take(2);
     // Reopening keeps the locks.
-    a.next = opening("g", "a", a.topic, &[0]);
+    a.next = initial_fetch("g", "a", a.topic, &[0]);
     assert_eq!(acquired(&a.fetch()), []);
     assert_eq!(a.acknowledge(0, &[(0, 0, &[ACCEPT])]), ErrorCode::None);
     for epoch in [1, 3, -2] {

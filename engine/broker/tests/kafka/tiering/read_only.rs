@@ -4,12 +4,12 @@ use millrace_model::BatchSpec;
 use millrace_testkit::client::{end_of, keyed, with_keys};
 use millrace_testkit::queue_worker::{self, Worker};
 
-use super::reads::{accept, api, browsed};
+use super::reads::{accept, api, browse_offsets};
 use super::*;
 use crate::rig::{consume_all, texts};
 
 /// Starts a cluster that has the topic `t` of this store as a read-only topic.
-fn attached(store: &Store) -> Rig {
+fn start_with_attached_topic(store: &Store) -> Rig {
     let rig = store.reader("other");
     api(
         &rig,
@@ -29,7 +29,7 @@ async fn all_readers_follow_the_owner_and_write_nothing() {
     create(writer, "t", 2, &[]);
     fill(writer, "t", 0, 0..40);
     wait_uploaded(writer, "t", 0);
-    let mut rig = attached(&store);
+    let mut rig = start_with_attached_topic(&store);
     let kafka = &mut connect(&rig);
     assert_filled(kafka, "t", 0, 0..40);
     assert_eq!(offset(kafka, "t", 1, LATEST), 0);
@@ -79,7 +79,7 @@ async fn all_readers_follow_the_owner_and_write_nothing() {
         (20, 100, 100)
     );
     assert_eq!(offset(kafka, "t", 0, 0), 20);
-    assert_eq!(browsed(&rig, "from=newest&limit=1"), [99]);
+    assert_eq!(browse_offsets(&rig, "from=newest&limit=1"), [99]);
     accept(
         &mut Worker::new(rig.broker().kafka().unwrap(), "g", "m"),
         80..100,
@@ -110,7 +110,7 @@ fn cached_values_disappear_when_the_owner_compacts_them() {
     };
     write("a", Some("deleted"));
     write("b", Some("old"));
-    let rig = attached(&store);
+    let rig = start_with_attached_topic(&store);
     let kafka = &mut connect(&rig);
     let mut values = |end| {
         let (mut next, mut values) = (0, Vec::new());

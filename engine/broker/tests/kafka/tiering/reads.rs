@@ -45,7 +45,7 @@ pub(super) fn accept(worker: &mut Worker, mut offsets: Range<i64>) {
 }
 
 /// Returns the offset, timestamp and leader epoch from ListOffsets version 11.
-fn listed(kafka: &mut Kafka, topic: &str, timestamp: i64) -> (i64, i64, i32) {
+fn list_offset(kafka: &mut Kafka, topic: &str, timestamp: i64) -> (i64, i64, i32) {
     let partitions = vec![ListOffsetsPartition {
         timestamp,
         ..Default::default()
@@ -115,7 +115,7 @@ fn special_offsets_describe_both_tiers() {
             LATEST_TIERED,
             EARLIEST_PENDING_UPLOAD,
         ]
-        .map(|it| listed(kafka, topic, it))
+        .map(|it| list_offset(kafka, topic, it))
     };
     assert_eq!(
         special_offsets(kafka, "local").map(|it| it.0),
@@ -128,7 +128,10 @@ fn special_offsets_describe_both_tiers() {
     wait_evicted(kafka, "t", 0, 80);
     store.begin_outage();
     fill(kafka, "t", 0, 100..104);
-    let (actual, epoch) = (special_offsets(kafka, "t"), listed(kafka, "t", LATEST).2);
+    let (actual, epoch) = (
+        special_offsets(kafka, "t"),
+        list_offset(kafka, "t", LATEST).2,
+    );
     assert!(
         matches!(actual.map(|it| it.0), [0, 80..=100, 99, 100]),
         "{actual:?}"
@@ -157,11 +160,11 @@ fn unordered_timestamps_are_found_from_the_log_start_on() {
         let records = || (0..).zip(times.clone()).skip(start as usize);
         let first = |time| records().find(|it| it.1 >= time).unwrap_or((-1, -1));
         for time in (base_time()..base_time() + 950).step_by(23) {
-            let (offset, timestamp, _) = listed(kafka, "t", time);
+            let (offset, timestamp, _) = list_offset(kafka, "t", time);
             assert_eq!((offset, timestamp), first(time), "from {start}");
         }
         let largest = records().map(|it| it.1).max().unwrap();
-        assert_eq!(listed(kafka, "t", MAX_TIMESTAMP).0, first(largest).0);
+        assert_eq!(list_offset(kafka, "t", MAX_TIMESTAMP).0, first(largest).0);
     }
 }
 
@@ -178,7 +181,7 @@ async fn a_native_consumer_skips_aborted_remote_records() {
     wait_evicted(kafka, "t", 0, 250);
     let read = texts(&consume_all(&rig.client().await, "t").await);
     assert!(read.into_iter().eq((1..501).map(value)));
-    assert_eq!(browsed(&rig, "from=oldest&limit=1"), [1]);
+    assert_eq!(browse_offsets(&rig, "from=oldest&limit=1"), [1]);
 }
 
 #[test]
@@ -227,7 +230,7 @@ fn a_share_group_gets_local_records_during_an_outage() {
 }
 
 /// Returns the offsets of a page of the record browser.
-pub(super) fn browsed(rig: &Rig, query: &str) -> Vec<u64> {
+pub(super) fn browse_offsets(rig: &Rig, query: &str) -> Vec<u64> {
     let page = api(rig, &format!("topics/t/records?{query}"), "");
     let records = page["records"]
         .as_array()
@@ -250,11 +253,11 @@ fn the_console_shows_remote_records_their_timeline_and_their_age() {
     fill_at(kafka, "t", &times);
     wait_evicted(kafka, "t", 0, 100);
     assert_eq!(
-        browsed(&rig, "from=newest&limit=200"),
+        browse_offsets(&rig, "from=newest&limit=200"),
         Vec::from_iter((0..200).rev())
     );
     assert_eq!(
-        browsed(&rig, "from=oldest&limit=200"),
+        browse_offsets(&rig, "from=oldest&limit=200"),
         Vec::from_iter(0..200)
     );
     eventually("the timeline", || {

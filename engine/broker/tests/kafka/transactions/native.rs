@@ -115,14 +115,14 @@ async fn read_uncommitted_sees_open_and_aborted_transactions() {
     // The end offset is after the open transaction at one isolation level, and before it at the
     // other.
     let from_now = ConsumerOptions::new("t").from(OffsetSpec::Latest);
-    let mut follower = read_uncommitted.consumer(from_now.clone()).await.unwrap();
+    let mut consumer = read_uncommitted.consumer(from_now.clone()).await.unwrap();
     let mut read_committed = client.consumer(from_now).await.unwrap();
     let sent = transaction.send("t", ProducerRecord::new("more")).await;
     sent.unwrap().await.unwrap();
-    assert_eq!(follower.next().await.unwrap().value.unwrap(), "more");
+    assert_eq!(consumer.next().await.unwrap().value.unwrap(), "more");
     let earlier_offset = OffsetSpec::At(Offset(2));
-    follower.seek(PartitionId(0), earlier_offset).await.unwrap();
-    assert_eq!(follower.next().await.unwrap().value.unwrap(), "open");
+    consumer.seek(PartitionId(0), earlier_offset).await.unwrap();
+    assert_eq!(consumer.next().await.unwrap().value.unwrap(), "open");
     transaction.commit().await.unwrap();
     assert_eq!(read_committed.next().await.unwrap().value.unwrap(), "open");
 }
@@ -206,8 +206,8 @@ async fn consume_transform_produce_is_exactly_once() {
             rounds += 1;
             let mut transaction = producer.begin().await.unwrap();
             for read in &batch {
-                let response = ProducerRecord::new(read.record.value.clone().unwrap());
-                transaction.send("to", response).await.unwrap();
+                let output = ProducerRecord::new(read.record.value.clone().unwrap());
+                transaction.send("to", output).await.unwrap();
             }
             transaction.commit_offsets(&mut member).await.unwrap();
             match rounds % 3 {

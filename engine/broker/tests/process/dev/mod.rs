@@ -21,7 +21,7 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 /// A `millrace dev` process, with its data under the test's directory if the host allows it.
 struct Dev {
     process: BrokerProcess,
-    line: Value,
+    ready_line: Value,
 }
 
 impl Dev {
@@ -33,11 +33,14 @@ impl Dev {
             .configure(|command| command.stdin(Stdio::piped()))
             .spawn();
         let line = serde_json::from_str(&process.wait_for_first_line()).unwrap();
-        Self { process, line }
+        Self {
+            process,
+            ready_line: line,
+        }
     }
 
     fn address(&self, protocol: &str) -> SocketAddr {
-        self.line[protocol].as_str().unwrap().parse().unwrap()
+        self.ready_line[protocol].as_str().unwrap().parse().unwrap()
     }
 
     /// Sends a request and returns the status and JSON body.
@@ -57,7 +60,7 @@ impl Dev {
     }
 
     /// Closes standard input, and returns the exit code and remaining output.
-    fn end(mut self) -> (Option<i32>, String) {
+    fn stop(mut self) -> (Option<i32>, String) {
         self.process.close_stdin();
         let code = self.process.wait().code();
         let stdout = self.process.stdout();
@@ -99,16 +102,16 @@ fn leftover_files(process: u32) -> Vec<String> {
 fn dev_mode_prints_its_addresses_exits_with_its_input_and_cleans_up() {
     let dev = Dev::start(&["--topic", "orders:3"]);
     let process = dev.process.id();
-    assert_eq!(dev.line["pid"], process);
-    assert_eq!(dev.line["version"], env!("CARGO_PKG_VERSION"));
-    assert_eq!(dev.line["brokers"], Value::Null);
+    assert_eq!(dev.ready_line["pid"], process);
+    assert_eq!(dev.ready_line["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(dev.ready_line["brokers"], Value::Null);
     for protocol in ["kafka", "http", "quic"] {
         let address = dev.address(protocol);
         assert!(address.ip().is_loopback() && address.port() != 0);
     }
     TcpStream::connect(dev.address("kafka")).unwrap();
     assert_eq!(dev.directories().len(), 1);
-    assert_eq!(dev.end(), (Some(0), String::new()));
+    assert_eq!(dev.stop(), (Some(0), String::new()));
     assert_eq!(leftover_files(process), Vec::<String>::new());
 }
 
@@ -134,7 +137,7 @@ fn a_signal_stops_dev_mode_and_keep_ignores_end_of_input() {
     assert_eq!((status, &clock["ahead_ms"]), (200, &json!(0)));
     let process = dev.process.id();
     dev.process.signal(libc::SIGTERM);
-    assert_eq!(dev.end(), (Some(0), String::new()));
+    assert_eq!(dev.stop(), (Some(0), String::new()));
     assert_eq!(leftover_files(process), Vec::<String>::new());
 }
 
@@ -162,10 +165,13 @@ fn an_error_is_one_json_line_with_the_exit_code_of_serve() {
         (&["--kafka", &occupied_address], 3, &occupied_address),
     ] {
         let dev = Dev::start(options);
-        let error = dev.line["error"].as_str().unwrap_or_default().to_owned();
+        let error = dev.ready_line["error"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
         assert!(error.contains(expected), "{options:?}: {error}");
         let process = dev.process.id();
-        assert_eq!(dev.end(), (Some(code), String::new()), "{options:?}");
+        assert_eq!(dev.stop(), (Some(code), String::new()), "{options:?}");
         assert_eq!(leftover_files(process), Vec::<String>::new(), "{options:?}");
     }
     drop(listening);
@@ -223,7 +229,7 @@ fn advancing_the_clock_triggers_retention() {
         let retained = kafka.fetch("orders", 0, 3);
         assert_eq!(records(&retained), [(3, "d".to_owned())]);
         assert_eq!(retained.log_start_offset, 3);
-        assert_eq!(dev.end().0, Some(0));
+        assert_eq!(dev.stop().0, Some(0));
     }
 }
 
@@ -304,7 +310,7 @@ fn advancing_the_clock_expires_group_sessions() {
 #[test]
 fn several_brokers_are_one_cluster_with_one_clock() {
     let dev = Dev::start(&["--nodes", "3", "--topic", "orders:3"]);
-    let brokers = dev.line["brokers"].as_array().unwrap();
+    let brokers = dev.ready_line["brokers"].as_array().unwrap();
     assert_eq!(brokers.len(), 3);
     let address = |broker: &Value, protocol: &str| -> SocketAddr {
         broker[protocol].as_str().unwrap().parse().unwrap()
@@ -330,7 +336,7 @@ fn several_brokers_are_one_cluster_with_one_clock() {
     let expired = kafka.fetch("orders", 0, 0);
     assert_eq!(expired.error_code, ErrorCode::OffsetOutOfRange as i16);
     let process = dev.process.id();
-    assert_eq!(dev.end().0, Some(0));
+    assert_eq!(dev.stop().0, Some(0));
     assert_eq!(leftover_files(process), Vec::<String>::new());
 }
 

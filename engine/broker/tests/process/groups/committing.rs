@@ -15,7 +15,7 @@ fn groups() -> impl Iterator<Item = String> {
     (0..12).map(|number| format!("group-{number}"))
 }
 
-fn partitions(kafka: &mut Kafka) {
+fn create_topic(kafka: &mut Kafka) {
     kafka.auto_create_topic("t");
 }
 
@@ -23,7 +23,7 @@ fn partitions(kafka: &mut Kafka) {
 fn commits_survive_a_clean_shutdown_and_a_kill() {
     let mut rig = Rig::start_with(&[("num.partitions", "3")]);
     let mut kafka = rig.kafka();
-    partitions(&mut kafka);
+    create_topic(&mut kafka);
     for (number, group) in (0..).zip(groups()) {
         kafka.commit(&group, "t", &[(0, number), (2, 100 + number)]);
     }
@@ -50,7 +50,7 @@ fn commits_survive_a_clean_shutdown_and_a_kill() {
 fn every_version_commits_and_fetches() {
     let rig = Rig::start_with(&[("num.partitions", "2")]);
     let mut kafka = rig.kafka();
-    partitions(&mut kafka);
+    create_topic(&mut kafka);
     for version in 2..=9 {
         let offset = i64::from(version);
         let request = commit("g", "t", &[(1, offset)], "words");
@@ -105,7 +105,7 @@ fn every_version_commits_and_fetches() {
 fn an_invalid_offset_is_stored_as_sent() {
     let mut rig = Rig::start_with(&[("num.partitions", "2")]);
     let mut kafka = rig.kafka();
-    partitions(&mut kafka);
+    create_topic(&mut kafka);
     // KafkaJS resets a group to the end or start with these values, and reads them back.
     kafka.commit("g", "t", &[(0, -1), (1, -2)]);
     assert_eq!(kafka.committed("g", "t", &[0, 1]), [-1, -2]);
@@ -161,7 +161,7 @@ fn a_new_topic_is_assigned_to_its_subscribers() {
 fn unknown_partitions_are_rejected_and_the_rest_is_committed() {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
-    partitions(&mut kafka);
+    create_topic(&mut kafka);
     let codes = kafka.try_commit("g", "t", &[(7, 1), (0, 5), (-1, 1)], "");
     let unknown = ErrorCode::UnknownTopicOrPartition;
     assert_eq!(codes.unwrap(), [unknown, ErrorCode::None, unknown]);
@@ -183,7 +183,7 @@ fn unknown_partitions_are_rejected_and_the_rest_is_committed() {
 fn offset_deletion_is_permanent() {
     let mut rig = Rig::start_with(&[("num.partitions", "2")]);
     let mut kafka = rig.kafka();
-    partitions(&mut kafka);
+    create_topic(&mut kafka);
     kafka.commit("g", "t", &[(0, 3), (1, 4)]);
     let partition = |partition_index| OffsetDeleteRequestPartition { partition_index };
     let request = OffsetDeleteRequest {

@@ -25,7 +25,7 @@ impl Member {
     /// Joins the first member, with this client software name.
     fn first(rig: &Rig, software: &str) -> Self {
         let mut kafka = connect(rig, software);
-        let request = with_id(&mut kafka);
+        let request = join_with_member_id(&mut kafka);
         let Response::JoinGroup(joined) = kafka.call(7, request) else {
             panic!("unexpected response");
         };
@@ -36,9 +36,9 @@ impl Member {
 
     /// Joins a second member while this one's heartbeat is held. This member learns of the
     /// rebalance and rejoins.
-    fn and_second(mut self, rig: &Rig) -> (Self, Self) {
+    fn join_second(mut self, rig: &Rig) -> (Self, Self) {
         let mut second = connect(rig, "apache-kafka-java");
-        let request = with_id(&mut second);
+        let request = join_with_member_id(&mut second);
         self.kafka.send_heartbeat("g", &self.joined);
         second.send(7, request).unwrap();
         assert_eq!(
@@ -83,7 +83,7 @@ fn long_join(member: &str) -> JoinGroupRequest {
 }
 
 /// Builds a join with the member id that the broker assigns.
-fn with_id(kafka: &mut Kafka) -> JoinGroupRequest {
+fn join_with_member_id(kafka: &mut Kafka) -> JoinGroupRequest {
     let Response::JoinGroup(response) = kafka.call(7, long_join("")) else {
         panic!("unexpected response");
     };
@@ -93,7 +93,7 @@ fn with_id(kafka: &mut Kafka) -> JoinGroupRequest {
 #[test]
 fn members_are_notified_when_a_rebalance_begins() {
     let rig = Rig::start_with(&[HOLD, NO_DELAY]);
-    let (mut first, mut second) = Member::first(&rig, "apache-kafka-java").and_second(&rig);
+    let (mut first, mut second) = Member::first(&rig, "apache-kafka-java").join_second(&rig);
     first.kafka.send_heartbeat("g", &first.joined);
     let id = second.joined.member_id.clone();
     assert_eq!(second.kafka.leave("g", &id), ErrorCode::None);

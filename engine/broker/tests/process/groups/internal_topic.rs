@@ -43,23 +43,23 @@ async fn clients_cannot_modify_the_offsets_topic() {
     let options = ConnectOptions::new(rig.quic_address(), trust);
     let client = Client::connect(options).await.unwrap();
     let name = "__consumer_offsets";
-    rejected(client.create_topic(name, Some(1), &[]).await);
+    assert_rejected(client.create_topic(name, Some(1), &[]).await);
     tokio::task::block_in_place(|| {
         let mut kafka = rig.kafka();
         kafka.auto_create_topic("t");
         kafka.commit("g", "t", &[(0, 1)]);
     });
-    rejected(client.delete_topic(name).await);
-    rejected(client.alter_topic(name, Some(99), &[]).await);
+    assert_rejected(client.delete_topic(name).await);
+    assert_rejected(client.alter_topic(name, Some(99), &[]).await);
     let log = LogId {
         topic: client.topic(name).await.unwrap().id,
         partition: PartitionId(0),
     };
-    rejected(client.produce_stream(log, Acks::All).await);
-    rejected(client.delete_records(log, None).await);
+    assert_rejected(client.produce_stream(log, Acks::All).await);
+    assert_rejected(client.delete_records(log, None).await);
 }
 
-fn rejected<T>(result: Result<T, ClientError>) {
+fn assert_rejected<T>(result: Result<T, ClientError>) {
     let error = result.err().unwrap();
     assert_eq!(error.code(), ErrorCode::InvalidTopicException, "{error}");
 }

@@ -23,7 +23,7 @@ fn name(group: usize) -> String {
 }
 
 /// Commits rising offsets of one group until the broker is gone.
-fn commit_on(mut kafka: Kafka, group: usize, mut next: i64, done: &AtomicBool) -> Ledger {
+fn commit_until_killed(mut kafka: Kafka, group: usize, mut next: i64, done: &AtomicBool) -> Ledger {
     let mut ledger = Ledger::new();
     while !done.load(Ordering::Relaxed) {
         let partition = i32::try_from(next).unwrap() % PARTITIONS;
@@ -60,7 +60,7 @@ fn acknowledged_commits_survive_ten_kills() {
         let threads: Vec<_> = (0..GROUPS)
             .map(|group| {
                 let (kafka, done) = (rig.kafka(), Arc::clone(&done));
-                thread::spawn(move || commit_on(kafka, group, next, &done))
+                thread::spawn(move || commit_until_killed(kafka, group, next, &done))
             })
             .collect();
         thread::sleep(Duration::from_millis(random.u64(20..200)));

@@ -80,7 +80,7 @@ impl Producer {
 }
 
 /// Fetches the committed offset with `require_stable`.
-fn stable(kafka: &mut Kafka) -> Result<i64, ErrorCode> {
+fn stable_offset(kafka: &mut Kafka) -> Result<i64, ErrorCode> {
     let request = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
             group_id: GROUP.to_owned(),
@@ -111,8 +111,8 @@ fn stable(kafka: &mut Kafka) -> Result<i64, ErrorCode> {
 
 fn wait_for_stable(kafka: &mut Kafka, offset: i64) {
     let since = Instant::now();
-    while stable(kafka) != Ok(offset) {
-        assert!(since.elapsed() < TIMEOUT, "{:?}", stable(kafka));
+    while stable_offset(kafka) != Ok(offset) {
+        assert!(since.elapsed() < TIMEOUT, "{:?}", stable_offset(kafka));
     }
 }
 
@@ -141,7 +141,10 @@ fn pending_offsets_outlive_a_checkpoint_and_a_kill() {
         assert!(since.elapsed() < TIMEOUT, "there is no checkpoint");
     }
     for _ in 0..2 {
-        assert_eq!(stable(&mut kafka), Err(ErrorCode::UnstableOffsetCommit));
+        assert_eq!(
+            stable_offset(&mut kafka),
+            Err(ErrorCode::UnstableOffsetCommit)
+        );
         assert_eq!(kafka.committed(GROUP, "t", &[0]), [5]);
         rig.kill();
         rig.restart();
@@ -162,7 +165,7 @@ fn a_transaction_timeout_keeps_the_previous_offset() {
     wait_for_stable(&mut kafka, 5);
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::ProducerFenced);
     assert_ne!(producer.stage(&mut kafka, 9), ErrorCode::None);
-    assert_eq!(stable(&mut kafka), Ok(5));
+    assert_eq!(stable_offset(&mut kafka), Ok(5));
 }
 
 #[test]
@@ -177,7 +180,7 @@ fn a_marker_is_retried_after_a_disk_error() {
     while rig.metric("millrace_group_write_failures_total") == 0 {
         assert!(since.elapsed() < TIMEOUT, "the marker was written");
     }
-    assert_ne!(stable(&mut kafka), Ok(9));
+    assert_ne!(stable_offset(&mut kafka), Ok(9));
     rig.kill();
     rig.restart();
     wait_for_stable(&mut rig.kafka(), 9);

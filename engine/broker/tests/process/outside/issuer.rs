@@ -121,7 +121,7 @@ fn a_reload_keeps_the_old_keys_until_there_are_new_ones() {
     let mut broker = launcher(1, directory.path(), &properties(&old.url, "kafka")).start();
     let kafka = broker.kafka();
 
-    // New rules apply although the issuer is away.
+    // New rules apply although the issuer is unavailable.
     old.respond(500, "", "");
     reload(
         &mut broker,

@@ -96,10 +96,10 @@ pub(crate) struct World {
     pub(crate) broken_rule: Option<BrokenRule>,
     /// The entries of the waiting log that leaders have read.
     pub(crate) entries_read: usize,
-    stored: Log<(&'static [u8], Vec<u8>)>,
+    schedule_log: Log<(&'static [u8], Vec<u8>)>,
     limits: Limits,
     writer: Writer,
-    reading: Vec<(Run, Option<Page>)>,
+    page_reads: Vec<(Run, Option<Page>)>,
     checker: Checker,
     next_id: u64,
 }
@@ -114,10 +114,10 @@ impl World {
             visible: Log::new(),
             broken_rule: None,
             entries_read: 0,
-            stored: Log::new(),
+            schedule_log: Log::new(),
             limits,
             writer: Writer::Idle,
-            reading: Vec::new(),
+            page_reads: Vec::new(),
             checker: Checker::default(),
             next_id: 0,
         }
@@ -153,7 +153,7 @@ impl World {
                 self.checker.consumed(*id, batch.at);
             }
         }
-        self.stored.commit(&mut self.rng);
+        self.schedule_log.commit(&mut self.rng);
     }
 
     pub(crate) fn read(&mut self) {
@@ -174,13 +174,13 @@ impl World {
                 records: entries.filter_map(|it| it.record.clone()).collect(),
                 end: Offset(end as u64),
                 cost: (end - from) * 200,
-                appended: Timestamp(self.now),
+                append_time: Timestamp(self.now),
             });
         }
     }
 
     pub(crate) fn deliver(&mut self) {
-        for (run, page) in self.reading.drain(..) {
+        for (run, page) in self.page_reads.drain(..) {
             self.schedule.add_page(run, page, &self.limits);
         }
         let now = Timestamp(self.now);
@@ -197,7 +197,7 @@ impl World {
             });
         }
         let to_load = self.schedule.pages_to_load(now, &self.limits).into_iter();
-        self.reading = to_load.map(|run| (run, self.page(run.page.0))).collect();
+        self.page_reads = to_load.map(|run| (run, self.page(run.page.0))).collect();
     }
 
     pub(crate) fn write(&mut self) {
@@ -211,17 +211,18 @@ impl World {
                 if checkpoint.visible_end.0 <= self.visible.committed as u64
                     || self.breaks(BrokenRule::CheckpointBeforeCommit) =>
             {
-                let offset = self.stored.end();
-                self.stored
+                let offset = self.schedule_log.end();
+                self.schedule_log
                     .entries
                     .push((Checkpoint::KEY, checkpoint.encode()));
                 Writer::Delete(checkpoint, offset)
             }
             Writer::Delete(checkpoint, offset)
-                if self.stored.is_committed() || self.breaks(BrokenRule::DeletesBeforeCommit) =>
+                if self.schedule_log.is_committed()
+                    || self.breaks(BrokenRule::DeletesBeforeCommit) =>
             {
                 self.waiting.delete_before(checkpoint.replay_from);
-                self.stored
+                self.schedule_log
                     .delete_before(checkpoint.first_page().unwrap_or(offset));
                 self.visible.delete_before(checkpoint.visible_end);
                 Writer::Idle
@@ -236,8 +237,8 @@ impl World {
     pub(crate) fn fail_over(&mut self) {
         self.waiting.fail_over(&mut self.rng);
         self.visible.fail_over(&mut self.rng);
-        self.stored.fail_over(&mut self.rng);
-        let mut stored = self.stored.retained().iter();
+        self.schedule_log.fail_over(&mut self.rng);
+        let mut stored = self.schedule_log.retained().iter();
         let last = stored.rfind(|(key, _)| *key == Checkpoint::KEY);
         let last = last.map(|(_, value)| Checkpoint::decode(value).unwrap());
         let mut checkpoint = last.unwrap_or_default();
@@ -249,7 +250,7 @@ impl World {
             checkpoint.cursor.merge(&last.cursor, self.waiting.end());
         }
         (self.schedule, self.writer) = (Schedule::new(checkpoint), Writer::Idle);
-        self.reading.clear();
+        self.page_reads.clear();
     }
 
     pub(crate) fn step(&mut self) {
@@ -268,7 +269,7 @@ impl World {
             self.step();
             while !(self.waiting.is_committed()
                 && self.visible.is_committed()
-                && self.stored.is_committed())
+                && self.schedule_log.is_committed())
             {
                 self.replicate();
             }
@@ -281,7 +282,7 @@ impl World {
     /// Returns the size of the pages that the schedule log retains.
     pub(crate) fn stored_bytes(&self) -> u64 {
         let pages = self
-            .stored
+            .schedule_log
             .retained()
             .iter()
             .filter(|(key, _)| *key == Page::KEY);
@@ -295,8 +296,11 @@ impl World {
         let offsets = spill.sources().iter().flat_map(|run| run.page.0..run.end.0);
         let pages: Vec<_> = offsets.filter_map(|offset| self.page(offset)).collect();
         pages.into_iter().for_each(|page| spill.add(page));
-        let (spill, first_page) = (spill.sort(self.limits.run_bytes / 32), self.stored.end());
-        self.stored
+        let (spill, first_page) = (
+            spill.sort(self.limits.run_bytes / 32),
+            self.schedule_log.end(),
+        );
+        self.schedule_log
             .entries
             .extend(spill.pages().map(|page| (Page::KEY, page)));
         Some(Writer::FinishSpill(spill, first_page))
@@ -307,8 +311,8 @@ impl World {
     }
 
     fn page(&self, offset: u64) -> Option<Page> {
-        let at = (offset as usize).checked_sub(self.stored.start)?;
-        Some(Page::decode(&self.stored.retained()[at].1).unwrap())
+        let at = (offset as usize).checked_sub(self.schedule_log.start)?;
+        Some(Page::decode(&self.schedule_log.retained()[at].1).unwrap())
     }
 
     fn breaks(&self, rule: BrokenRule) -> bool {

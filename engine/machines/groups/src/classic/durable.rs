@@ -31,8 +31,8 @@ impl ClassicGroup {
                     session_timeout_ms: member.session_timeout_ms,
                     protocols: vec![(protocol.clone(), member.subscription.clone())],
                     assignment: member.assignment.clone(),
-                    joining: None,
-                    syncing: None,
+                    pending_join: None,
+                    pending_sync: None,
                     hold: Hold::default(),
                 },
             );
@@ -43,7 +43,7 @@ impl ClassicGroup {
 
     /// Restarts all sessions after the log is replayed, because no heartbeats could be received
     /// meanwhile.
-    pub(crate) fn loaded(&mut self, context: &mut GroupContext<'_>) {
+    pub(crate) fn handle_loaded(&mut self, context: &mut GroupContext<'_>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {
             self.touch(context.now, id);

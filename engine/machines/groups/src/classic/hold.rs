@@ -70,7 +70,7 @@ impl ClassicGroup {
     }
 
     /// Fails all held heartbeats with `REBALANCE_IN_PROGRESS`.
-    pub(super) fn fail_waiting_heartbeats(&mut self, context: &mut GroupContext<'_>) {
+    pub(super) fn fail_held_heartbeats(&mut self, context: &mut GroupContext<'_>) {
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.hold.ticket.take() {
                 self.waiting.remove(&ticket);
@@ -128,8 +128,8 @@ impl ClassicGroup {
             && member.instance.is_none()
             && !member.hold.has_disconnected;
         let until = before.filter(|_| may_wait).map(|before| {
-            let (share, denominator) = SESSION_FRACTION;
-            let by_session = i64::from(member.session_timeout_ms) * share / denominator;
+            let (numerator, denominator) = SESSION_FRACTION;
+            let by_session = i64::from(member.session_timeout_ms) * numerator / denominator;
             let by_setting = i64::from(context.settings.heartbeat_hold_max_ms);
             after(before, by_session).min(after(context.now, by_setting))
         });

@@ -41,8 +41,8 @@ impl ClassicGroup {
         let member = self.members.get(&request.member);
         if matches!(self.state, State::Preparing(_)) && self.members.len() > max_size {
             // The limit was lowered: the first members to rejoin stay.
-            return self.joining < max_size
-                || member.is_some_and(|member| member.joining.is_some());
+            return self.pending_joins < max_size
+                || member.is_some_and(|member| member.pending_join.is_some());
         }
         let is_replacement = |instance: &String| self.instances.contains_key(instance);
         member.is_some()
@@ -251,12 +251,12 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
-        match member.joining.replace(ticket) {
+        match member.pending_join.replace(ticket) {
             Some(before) => {
                 self.waiting.remove(&before);
                 context.fail(before, ErrorCode::RebalanceInProgress);
             }
-            None => self.joining += 1,
+            None => self.pending_joins += 1,
         }
         self.waiting.insert(ticket, id.to_owned());
         self.deadlines.cancel(&Timer::Session(id.to_owned()));

@@ -19,9 +19,9 @@ pub(crate) struct Member {
     /// stable.
     pub(super) assignment: Bytes,
     /// The pending JoinGroup request.
-    pub(super) joining: Option<Ticket>,
+    pub(super) pending_join: Option<Ticket>,
     /// The pending SyncGroup request.
-    pub(super) syncing: Option<Ticket>,
+    pub(super) pending_sync: Option<Ticket>,
     /// The heartbeat hold state.
     pub(super) hold: Hold,
 }
@@ -35,27 +35,27 @@ impl Member {
             session_timeout_ms: request.session_timeout_ms,
             protocols: request.protocols.clone(),
             assignment: Bytes::new(),
-            joining: None,
-            syncing: None,
+            pending_join: None,
+            pending_sync: None,
             hold: Hold::default(),
         }
     }
 
     /// Returns the tickets of all pending requests.
     pub(super) fn tickets(&self) -> impl Iterator<Item = Ticket> + use<> {
-        let tickets = [self.joining, self.syncing, self.hold.ticket];
+        let tickets = [self.pending_join, self.pending_sync, self.hold.ticket];
         tickets.into_iter().flatten()
     }
 
     /// Clears all pending requests.
     pub(super) const fn clear_tickets(&mut self) {
-        (self.joining, self.syncing, self.hold.ticket) = (None, None, None);
+        (self.pending_join, self.pending_sync, self.hold.ticket) = (None, None, None);
     }
 
     /// Returns whether a join or sync is pending. The session timer is then stopped, because a
     /// closed connection reveals a failure.
     pub(super) const fn is_waiting(&self) -> bool {
-        self.joining.is_some() || self.syncing.is_some()
+        self.pending_join.is_some() || self.pending_sync.is_some()
     }
 
     /// Returns the member's metadata for the protocol, or empty bytes if it is unsupported.

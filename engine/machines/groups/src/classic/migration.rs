@@ -33,14 +33,14 @@ impl ClassicGroup {
     /// restarted coordinator also rebalances.
     pub(crate) fn from_exported(
         name: &str,
-        plain: ExportedClassicGroup,
+        exported: ExportedClassicGroup,
         context: &mut GroupContext<'_>,
     ) -> Self {
         let mut group = Self::new(name, context.now);
         group.state = State::Stable;
-        group.generation = plain.generation;
+        group.generation = exported.generation;
         group.protocol_type = Some(CONSUMER_PROTOCOL_TYPE.to_owned());
-        for member in plain.members {
+        for member in exported.members {
             group.insert_member(
                 member.member,
                 Member {
@@ -50,8 +50,8 @@ impl ClassicGroup {
                     session_timeout_ms: member.session_timeout_ms,
                     protocols: member.protocols,
                     assignment: member.assignment,
-                    joining: None,
-                    syncing: None,
+                    pending_join: None,
+                    pending_sync: None,
                     hold: Hold::default(),
                 },
             );

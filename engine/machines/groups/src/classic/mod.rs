@@ -63,7 +63,7 @@ pub(crate) struct ClassicGroup {
     /// The number of members that support each protocol.
     supported: BTreeMap<String, usize>,
     /// The number of members with a pending join.
-    joining: usize,
+    pending_joins: usize,
     /// The member id of each pending request, by ticket.
     waiting: BTreeMap<Ticket, String>,
     deadlines: Deadlines<Timer>,
@@ -119,7 +119,7 @@ impl ClassicGroup {
             pending: BTreeSet::new(),
             unsynced: BTreeSet::new(),
             supported: BTreeMap::new(),
-            joining: 0,
+            pending_joins: 0,
             waiting: BTreeMap::new(),
             deadlines: Deadlines::default(),
             written: None,
@@ -139,7 +139,7 @@ impl ClassicGroup {
     }
 
     /// Handles a withdrawn request. The member is no longer waiting, so its session timer starts.
-    pub(crate) fn withdrawn(&mut self, now: Timestamp, ticket: Ticket) {
+    pub(crate) fn handle_withdrawal(&mut self, now: Timestamp, ticket: Ticket) {
         let Some(id) = self.waiting.remove(&ticket) else {
             return;
         };
@@ -150,11 +150,11 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(&id) else {
             return;
         };
-        if member.joining == Some(ticket) {
-            member.joining = None;
-            self.joining -= 1;
+        if member.pending_join == Some(ticket) {
+            member.pending_join = None;
+            self.pending_joins -= 1;
         } else {
-            member.syncing = None;
+            member.pending_sync = None;
         }
         self.touch(now, &id);
     }

@@ -92,8 +92,8 @@ impl ClassicGroup {
         if let Some(instance) = &member.instance {
             self.instances.remove(instance);
         }
-        if member.joining.is_some() {
-            self.joining -= 1;
+        if member.pending_join.is_some() {
+            self.pending_joins -= 1;
         }
         for ticket in member.tickets() {
             self.waiting.remove(&ticket);
@@ -127,7 +127,7 @@ impl ClassicGroup {
         self.deadlines.cancel(&Timer::Syncs);
         match self.state {
             State::Completing => self.fail_pending_syncs(context),
-            _ => self.fail_waiting_heartbeats(context),
+            _ => self.fail_held_heartbeats(context),
         }
         self.transition_to(State::Preparing(Preparing::Rejoin), context.now);
         let due = after(context.now, self.rebalance_timeout_ms());
@@ -138,7 +138,7 @@ impl ClassicGroup {
     /// Completes the join phase if all members, including pending ones, have joined.
     pub(super) fn complete_if_all_joined(&mut self, context: &mut GroupContext<'_>) {
         if self.state == State::Preparing(Preparing::Rejoin)
-            && self.joining == self.members.len()
+            && self.pending_joins == self.members.len()
             && self.pending.is_empty()
         {
             self.complete_joins(context);
@@ -152,7 +152,7 @@ impl ClassicGroup {
         let absent: Vec<String> = self
             .members
             .iter()
-            .filter(|(_, member)| member.joining.is_none() && member.instance.is_none())
+            .filter(|(_, member)| member.pending_join.is_none() && member.instance.is_none())
             .map(|(id, _)| id.clone())
             .collect();
         for id in &absent {
@@ -188,7 +188,7 @@ impl ClassicGroup {
         self.generation = next_generation(self.generation);
         self.protocol = self.choose_protocol();
         self.transition_to(State::Completing, context.now);
-        self.joining = 0;
+        self.pending_joins = 0;
         self.unsynced = self.members.keys().cloned().collect();
         let due = after(context.now, self.rebalance_timeout_ms());
         self.deadlines.set(Timer::Syncs, due);
@@ -196,7 +196,7 @@ impl ClassicGroup {
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
-            if let Some(ticket) = member.joining.take() {
+            if let Some(ticket) = member.pending_join.take() {
                 self.waiting.remove(&ticket);
                 self.respond_with_current(context, ticket, &id);
             }
@@ -206,7 +206,11 @@ impl ClassicGroup {
     /// Keeps the leader if it has rejoined, otherwise picks the first member that has. Returns
     /// whether there is a leader.
     fn elect_leader(&mut self) -> bool {
-        let has_joined = |id: &String| self.members.get(id).is_some_and(|m| m.joining.is_some());
+        let has_joined = |id: &String| {
+            self.members
+                .get(id)
+                .is_some_and(|m| m.pending_join.is_some())
+        };
         if !self.leader.as_ref().is_some_and(has_joined) {
             self.leader = self.members.keys().find(|id| has_joined(id)).cloned();
         }
@@ -216,11 +220,12 @@ impl ClassicGroup {
     /// Selects the protocol by vote. Each member votes for its first protocol that all members
     /// support. Ties go to the first name.
     pub(super) fn choose_protocol(&self) -> Option<String> {
-        let by_all = |name: &str| self.supported.get(name).copied() == Some(self.members.len());
+        let is_supported_by_all =
+            |name: &str| self.supported.get(name).copied() == Some(self.members.len());
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
             let mut names = member.protocols.iter().map(|(name, _)| name.as_str());
-            if let Some(vote) = names.find(|name| by_all(name)) {
+            if let Some(vote) = names.find(|name| is_supported_by_all(name)) {
                 *votes.entry(vote).or_default() += 1;
             }
         }
@@ -234,7 +239,7 @@ impl ClassicGroup {
     fn fail_pending_syncs(&mut self, context: &mut GroupContext<'_>) {
         let mut failed_members = Vec::new();
         for (id, member) in &mut self.members {
-            if let Some(ticket) = member.syncing.take() {
+            if let Some(ticket) = member.pending_sync.take() {
                 self.waiting.remove(&ticket);
                 context
                     .respond_when_durable(ticket, Response::failed(ErrorCode::RebalanceInProgress));

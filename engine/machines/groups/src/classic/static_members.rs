@@ -71,8 +71,8 @@ impl ClassicGroup {
             return;
         };
         self.cancel_timers(old);
-        if member.joining.is_some() {
-            self.joining -= 1;
+        if member.pending_join.is_some() {
+            self.pending_joins -= 1;
         }
         for ticket in member.tickets() {
             self.waiting.remove(&ticket);

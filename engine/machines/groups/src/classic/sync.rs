@@ -70,7 +70,7 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
-        if let Some(before) = member.syncing.replace(ticket) {
+        if let Some(before) = member.pending_sync.replace(ticket) {
             self.waiting.remove(&before);
             context.fail(before, ErrorCode::RebalanceInProgress);
         }
@@ -92,7 +92,7 @@ impl ClassicGroup {
         let waiting: Vec<(String, Ticket)> = self
             .members
             .iter_mut()
-            .filter_map(|(id, member)| Some((id.clone(), member.syncing.take()?)))
+            .filter_map(|(id, member)| Some((id.clone(), member.pending_sync.take()?)))
             .collect();
         for (id, ticket) in waiting {
             self.waiting.remove(&ticket);
@@ -107,7 +107,7 @@ impl ClassicGroup {
         let mut rejected = Vec::new();
         for (id, member) in &mut self.members {
             member.assignment = Bytes::new();
-            if let Some(ticket) = member.syncing.take() {
+            if let Some(ticket) = member.pending_sync.take() {
                 self.waiting.remove(&ticket);
                 context.fail(ticket, ErrorCode::UnknownServerError);
                 rejected.push(id.clone());

@@ -61,10 +61,10 @@ impl ConsumerGroup {
                 records: Vec::new(),
             });
         }
-        let before = self.arriving(id, &admission);
+        let before = self.existing_member(id, &admission);
         let details = member_details(before, client, request, &subscription);
         let mut records = Vec::new();
-        let arrival = ValidatedHeartbeat {
+        let heartbeat = ValidatedHeartbeat {
             member: id.to_owned(),
             admission,
             details,
@@ -72,10 +72,10 @@ impl ConsumerGroup {
             permissions: None,
             owned: Some(by_id(&subscription.owned, context.topics)),
         };
-        self.admit_and_reconcile(context, arrival, &mut records);
+        self.admit_and_reconcile(context, heartbeat, &mut records);
         self.timers.clear(id, TimerKind::Join);
-        let wait = context.after(i64::from(request.rebalance_timeout_ms));
-        self.timers.set(id, TimerKind::Sync, wait);
+        let sync_deadline = context.after(i64::from(request.rebalance_timeout_ms));
+        self.timers.set(id, TimerKind::Sync, sync_deadline);
         let response = Response::Joined(JoinedGroup {
             generation: self.members[id].current.epoch,
             protocol_type: Some(PROTOCOL_TYPE.to_owned()),

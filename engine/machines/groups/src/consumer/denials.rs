@@ -84,8 +84,8 @@ impl ConsumerGroup {
             return false;
         }
         let (identity, acls) = permissions.map(|it| (it.identity, it.acls)).unzip();
-        let acls_matter = acls.is_some_and(|acls| self.apply_acls(acls));
-        let member_matters = match self.denials.members.get(id) {
+        let changed_by_acls = acls.is_some_and(|acls| self.apply_acls(acls));
+        let changed_by_member = match self.denials.members.get(id) {
             Some(existing) if existing.identity == identity => false,
             Some(_) => self.evaluate_member(id, identity),
             None => {
@@ -93,7 +93,7 @@ impl ConsumerGroup {
                 self.epoch <= self.target_epoch && !self.target_fits_permissions(id, topics)
             }
         };
-        acls_matter || member_matters
+        changed_by_acls || changed_by_member
     }
 
     /// Extends the denials when an expression is about to match `matches`.

@@ -58,7 +58,7 @@ impl ConsumerGroup {
                 self.target_epoch = value.map_or(0, |value| value.epoch);
             }
             GroupRecord::ConsumerMember { member, value, .. } => match value {
-                Some(value) => self.describe_member(member, value),
+                Some(value) => self.set_member_metadata(member, value),
                 None => self.drop_member(member),
             },
             GroupRecord::TargetMember { member, value, .. } => match value {
@@ -92,7 +92,7 @@ impl ConsumerGroup {
     }
 
     /// Starts every member's session and revocation timers after the log is replayed.
-    pub fn started(&mut self, context: &RequestContext<'_>) {
+    pub fn start_timers(&mut self, context: &RequestContext<'_>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             self.renew_session(context, &id);
@@ -202,7 +202,7 @@ impl ConsumerGroup {
     /// are not applied.
     #[must_use]
     pub fn tombstones(&self) -> Vec<GroupRecord> {
-        let removed = |record| match record {
+        let to_tombstone = |record| match record {
             GroupRecord::ConsumerGroup { group, .. } => {
                 GroupRecord::ConsumerGroup { group, value: None }
             }
@@ -232,7 +232,7 @@ impl ConsumerGroup {
             other => other,
         };
         // Delete assignments before members, and members before the group.
-        self.records().into_iter().rev().map(removed).collect()
+        self.records().into_iter().rev().map(to_tombstone).collect()
     }
 
     /// Applies a record and adds it to `records`.
@@ -257,8 +257,8 @@ impl ConsumerGroup {
         self.drop_unused_regexes(records);
         self.bump_epoch(context.topics, records);
         if self.members.is_empty() {
-            let caught_up = self.target_epoch_record(self.epoch);
-            self.write(records, caught_up);
+            let epoch_record = self.target_epoch_record(self.epoch);
+            self.write(records, epoch_record);
         }
     }
 
@@ -277,12 +277,12 @@ impl ConsumerGroup {
         };
         let target = self.targets.get(old).cloned().unwrap_or_default();
         self.remove_member(old, records);
-        let described = self.member_record(new, details);
-        self.write(records, described);
+        let member_record = self.member_record(new, details);
+        self.write(records, member_record);
         let target_record = self.target_record(new, &target);
         self.write(records, target_record);
-        let moved = self.current_record(new, &current);
-        self.write(records, moved);
+        let current_record = self.current_record(new, &current);
+        self.write(records, current_record);
     }
 
     fn remove_member(&mut self, id: &str, records: &mut Vec<GroupRecord>) {
@@ -297,12 +297,12 @@ impl ConsumerGroup {
             member: member.clone(),
             value: None,
         };
-        let described = GroupRecord::ConsumerMember {
+        let metadata = GroupRecord::ConsumerMember {
             group,
             member,
             value: None,
         };
-        for record in [current, target, described] {
+        for record in [current, target, metadata] {
             self.write(records, record);
         }
     }
@@ -382,7 +382,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn describe_member(&mut self, id: &str, value: &ConsumerMemberValue) {
+    fn set_member_metadata(&mut self, id: &str, value: &ConsumerMemberValue) {
         let mut details = value.clone();
         details.subscribed_topics.sort_unstable();
         details.subscribed_topics.dedup();
@@ -434,9 +434,9 @@ impl ConsumerGroup {
                 .or_default() += 1;
         }
         let owned_since = self.owned_since.entry(id.to_owned()).or_default();
-        let may_read = current.assigned.iter();
-        let may_read = may_read.chain(current.pending_revocation.iter());
-        *owned_since = may_read
+        let owned = current.assigned.iter();
+        let owned = owned.chain(current.pending_revocation.iter());
+        *owned_since = owned
             .map(|it| (it, owned_since.get(&it).copied().unwrap_or(current.epoch)))
             .collect();
         let member = self.members.entry(id.to_owned()).or_default();

@@ -74,11 +74,11 @@ impl ConsumerGroup {
         }
         let current = self.members.get(member).map(|member| member.current.epoch);
         let is_earlier = epoch >= 0 && current.is_some_and(|current| epoch < current);
-        let reads = |partition| {
+        let has_owned_since_epoch = |partition| {
             self.owned_since(member, partition)
                 .is_some_and(|it| it <= epoch)
         };
-        if is_earlier && !partitions.is_empty() && partitions.iter().all(reads) {
+        if is_earlier && !partitions.is_empty() && partitions.iter().all(has_owned_since_epoch) {
             return Ok(());
         }
         self.check_current_epoch(member, epoch)
@@ -109,11 +109,14 @@ impl ConsumerGroup {
         };
         let owned = request.owned.as_deref().map(Partitions::from_list);
         let admission = self.admit(context, id, request, owned.as_ref())?;
-        let before = self.arriving(id, &admission).cloned().unwrap_or_default();
+        let before = self
+            .existing_member(id, &admission)
+            .cloned()
+            .unwrap_or_default();
         let details = merged_details(&before.details, client, request);
         let regex = self.resolve_new(&details, context)?;
         let mut records = Vec::new();
-        let arrival = ValidatedHeartbeat {
+        let heartbeat = ValidatedHeartbeat {
             member: id.to_owned(),
             admission,
             details,
@@ -121,7 +124,7 @@ impl ConsumerGroup {
             permissions: request.permissions.clone(),
             owned,
         };
-        self.admit_and_reconcile(context, arrival, &mut records);
+        self.admit_and_reconcile(context, heartbeat, &mut records);
         if before.is_classic() {
             self.timers.clear(id, TimerKind::Join);
             self.timers.clear(id, TimerKind::Sync);
@@ -145,7 +148,7 @@ impl ConsumerGroup {
     pub(super) fn admit_and_reconcile(
         &mut self,
         context: &RequestContext<'_>,
-        arrival: ValidatedHeartbeat,
+        heartbeat: ValidatedHeartbeat,
         records: &mut Vec<GroupRecord>,
     ) {
         let ValidatedHeartbeat {
@@ -155,8 +158,10 @@ impl ConsumerGroup {
             regex,
             permissions,
             owned,
-        } = arrival;
-        let before = self.arriving(&id, &admission).map(|member| &member.details);
+        } = heartbeat;
+        let before = self
+            .existing_member(&id, &admission)
+            .map(|member| &member.details);
         let has_new_subscription = before.is_none_or(|before| {
             before.subscribed_topics != details.subscribed_topics
                 || before.subscribed_regex != details.subscribed_regex
@@ -199,9 +204,9 @@ impl ConsumerGroup {
         records: &mut Vec<GroupRecord>,
     ) {
         let empty = Partitions::new();
-        let goal = reconcile::Goal {
+        let goal = reconcile::Target {
             epoch: self.target_epoch,
-            target: self.targets.get(id).unwrap_or(&empty),
+            partitions: self.targets.get(id).unwrap_or(&empty),
         };
         let current = &self.members[id].current;
         let owner_count = |topic, partition| self.owner_count(topic, partition);
@@ -277,7 +282,7 @@ impl ConsumerGroup {
     }
 
     /// Returns the existing state of the arriving member, if any.
-    pub(super) fn arriving(&self, id: &str, admission: &Admission) -> Option<&Member> {
+    pub(super) fn existing_member(&self, id: &str, admission: &Admission) -> Option<&Member> {
         match admission {
             Admission::New => None,
             Admission::Existing => self.members.get(id),

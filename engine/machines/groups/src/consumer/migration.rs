@@ -105,7 +105,7 @@ impl ConsumerGroup {
             }),
         });
         group.replay(&group.target_epoch_record(generation));
-        group.started(context);
+        group.start_timers(context);
         let records = group.records();
         Ok((group, records))
     }
@@ -141,13 +141,13 @@ impl ConsumerGroup {
                 assignment: assignment_blob(member, context.topics),
             })
         });
-        let plain = ExportedClassicGroup {
+        let exported = ExportedClassicGroup {
             // Up-to-date members have the target epoch as their generation and must not be fenced.
             // The group epoch was bumped when the last member left, so no member has it.
             generation: self.target_epoch,
             members: members.collect(),
         };
-        (plain, self.tombstones())
+        (exported, self.tombstones())
     }
 
     fn import_classic_member(

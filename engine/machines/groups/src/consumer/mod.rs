@@ -12,7 +12,7 @@
 //! **Invariant:** a partition is not assigned until its previous owner has confirmed the revocation
 //! or has been fenced.
 //!
-//! The coordinator calls [`ConsumerGroup::started`] after a replay, and
+//! The coordinator calls [`ConsumerGroup::start_timers`] after a replay, and
 //! [`ConsumerGroup::topics_changed`] then and whenever topics change. A response may be sent once
 //! the group's latest records are durable.
 //!

@@ -7,7 +7,7 @@ use ::bytes::Bytes;
 
 use super::limits::{MAX_SUBSCRIBED_TOPICS, MAX_TOPIC_NAME_LEN};
 use crate::RecordError;
-use crate::record::{Form, Reader, Writer};
+use crate::record::{LengthEncoding, Reader, Writer};
 
 const FIRST_WITH_OWNED: i16 = 1;
 const FIRST_WITH_GENERATION: i16 = 2;
@@ -89,7 +89,7 @@ impl ConsumerProtocolSubscription {
     /// Encodes the subscription, with no user data and generation -1. For tests and clients.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut writer = Writer::new(self.version, Form::Classic);
+        let mut writer = Writer::new(self.version, LengthEncoding::Classic);
         writer.count(self.topics.len());
         self.topics.iter().for_each(|topic| writer.string(topic));
         writer.i32(-1);
@@ -125,7 +125,7 @@ impl ConsumerProtocolAssignment {
     /// Encodes the assignment.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut writer = Writer::new(self.version, Form::Classic);
+        let mut writer = Writer::new(self.version, LengthEncoding::Classic);
         write_partitions(&mut writer, &self.partitions);
         writer.i32(-1);
         writer.finish()

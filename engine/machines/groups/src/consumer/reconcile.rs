@@ -12,11 +12,11 @@ use crate::record::MemberState;
 
 /// The target of a member's reconciliation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Goal<'a> {
+pub(super) struct Target<'a> {
     /// The epoch of the target assignment.
     pub(super) epoch: i32,
     /// The member's target assignment.
-    pub(super) target: &'a Partitions,
+    pub(super) partitions: &'a Partitions,
 }
 
 /// Returns the member's state after one step, which equals `current` if it must wait. `owned` holds
@@ -24,21 +24,21 @@ pub(super) struct Goal<'a> {
 /// including this member.
 pub(super) fn reconcile(
     current: &Current,
-    goal: Goal<'_>,
+    target: Target<'_>,
     owned: Option<&Partitions>,
     owner_count: impl Fn(TopicId, u32) -> u32,
 ) -> Current {
     match current.state {
-        MemberState::Stable if current.epoch == goal.epoch => current.clone(),
+        MemberState::Stable if current.epoch == target.epoch => current.clone(),
         MemberState::UnrevokedPartitions if still_owns(owned, &current.pending_revocation) => {
             current.clone()
         }
         // The pending revocation is confirmed, which starts the next epoch.
         MemberState::UnrevokedPartitions => {
-            step(current, current.epoch + 1, goal, owned, owner_count)
+            step(current, current.epoch + 1, target, owned, owner_count)
         }
         MemberState::Stable | MemberState::UnreleasedPartitions => {
-            step(current, current.epoch, goal, owned, owner_count)
+            step(current, current.epoch, target, owned, owner_count)
         }
     }
 }
@@ -46,12 +46,12 @@ pub(super) fn reconcile(
 fn step(
     current: &Current,
     epoch: i32,
-    goal: Goal<'_>,
+    target: Target<'_>,
     owned: Option<&Partitions>,
     owner_count: impl Fn(TopicId, u32) -> u32,
 ) -> Current {
-    let mut assigned = current.assigned.intersection(goal.target);
-    let revoked = current.assigned.difference(goal.target);
+    let mut assigned = current.assigned.intersection(target.partitions);
+    let revoked = current.assigned.difference(target.partitions);
     if !revoked.is_empty() && still_owns(owned, &revoked) {
         return Current {
             state: MemberState::UnrevokedPartitions,
@@ -65,7 +65,7 @@ fn step(
             || current.pending_revocation.contains(topic, partition)
     };
     let mut state = MemberState::Stable;
-    for (topic, partition) in goal.target.difference(&assigned).iter() {
+    for (topic, partition) in target.partitions.difference(&assigned).iter() {
         let others =
             owner_count(topic, partition).saturating_sub(u32::from(is_owned(topic, partition)));
         match others {
@@ -79,7 +79,7 @@ fn step(
         state,
         assigned,
         pending_revocation: Partitions::new(),
-        ..at_epoch(current, goal.epoch)
+        ..at_epoch(current, target.epoch)
     }
 }
 
@@ -118,9 +118,9 @@ mod tests {
         owned_by_others: &[u32],
     ) -> Current {
         let target = set(target);
-        let goal = Goal {
+        let goal = Target {
             epoch,
-            target: &target,
+            partitions: &target,
         };
         let owner_count = |topic, partition| {
             u32::from(owned_by_others.contains(&partition))

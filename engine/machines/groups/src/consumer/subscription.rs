@@ -72,14 +72,14 @@ impl ConsumerGroup {
 
     /// Bumps the group epoch and stores the metadata hash of the subscribed topics.
     pub(super) fn bump_epoch(&mut self, topics: &TopicsImage, records: &mut Vec<GroupRecord>) {
-        let raised = GroupRecord::ConsumerGroup {
+        let record = GroupRecord::ConsumerGroup {
             group: self.name.clone(),
             value: Some(ConsumerGroupValue {
                 epoch: self.epoch.saturating_add(1),
                 metadata_hash: self.subscription_hash(topics),
             }),
         };
-        self.write(records, raised);
+        self.write(records, record);
     }
 
     /// Resolves a member's regular expression if it is new to the group. Does not change the group.
@@ -119,7 +119,7 @@ impl ConsumerGroup {
         let existing = self.regexes.get(&expression);
         if existing.is_none_or(|existing| existing.topics != topics) {
             self.deny_new_matches(&expression, &topics);
-            let resolved = GroupRecord::Regex {
+            let record = GroupRecord::Regex {
                 group: self.name.clone(),
                 regex: expression,
                 value: Some(RegexValue {
@@ -128,7 +128,7 @@ impl ConsumerGroup {
                     timestamp: context.now,
                 }),
             };
-            self.write(records, resolved);
+            self.write(records, record);
         }
     }
 
@@ -145,12 +145,12 @@ impl ConsumerGroup {
             .cloned()
             .collect();
         for regex in unused {
-            let dropped = GroupRecord::Regex {
+            let tombstone = GroupRecord::Regex {
                 group: self.name.clone(),
                 regex,
                 value: None,
             };
-            self.write(records, dropped);
+            self.write(records, tombstone);
         }
     }
 

@@ -156,7 +156,11 @@ impl Coordinator {
         };
         let mut context = ShareContext {
             now,
-            settings: &self.own_settings.get(name).unwrap_or(&self.settings).share,
+            settings: &self
+                .group_settings
+                .get(name)
+                .unwrap_or(&self.settings)
+                .share,
             topics: &self.topics,
             placement: &*self.share.placement,
             state_epoch: self.share.state_epoch,

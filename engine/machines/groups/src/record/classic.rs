@@ -3,7 +3,7 @@
 use ::bytes::Bytes;
 use millrace_model::Timestamp;
 
-use super::{Form, Reader, RecordError, Writer};
+use super::{LengthEncoding, Reader, RecordError, Writer};
 use crate::Client;
 
 const KIND: i16 = super::CLASSIC_GROUP_KEY;
@@ -51,7 +51,7 @@ pub struct ClassicMemberValue {
 
 impl ClassicGroupValue {
     pub(super) fn encode(&self) -> Bytes {
-        let mut value = Writer::new(WRITE_VERSION, Form::Classic);
+        let mut value = Writer::new(WRITE_VERSION, LengthEncoding::Classic);
         value.string(&self.protocol_type);
         value.i32(self.generation);
         value.nullable_string(self.protocol.as_deref());
@@ -79,10 +79,10 @@ impl ClassicGroupValue {
             });
         }
         let form = match version {
-            FIRST_FLEXIBLE => Form::Compact,
-            _ => Form::Classic,
+            FIRST_FLEXIBLE => LengthEncoding::Compact,
+            _ => LengthEncoding::Classic,
         };
-        let mut value = reader.with_form(form);
+        let mut value = reader.with_encoding(form);
         let group = Self {
             protocol_type: value.string()?,
             generation: value.i32()?,
@@ -115,7 +115,7 @@ impl ClassicMemberValue {
             _ => None,
         };
         let session_timeout_ms = value.i32()?;
-        let read = Self {
+        let decoded = Self {
             member,
             instance,
             client,
@@ -125,6 +125,6 @@ impl ClassicMemberValue {
             assignment: value.blob()?,
         };
         value.end()?;
-        Ok(read)
+        Ok(decoded)
     }
 }

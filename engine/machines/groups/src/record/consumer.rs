@@ -3,7 +3,7 @@
 use ::bytes::Bytes;
 use millrace_model::Timestamp;
 
-use super::{Form, Reader, RecordError, Writer};
+use super::{LengthEncoding, Reader, RecordError, Writer};
 use crate::{Client, OwnedPartitions};
 
 /// The version of all these values, which use the compact encoding.
@@ -174,7 +174,7 @@ impl ConsumerMemberValue {
 impl ClassicWithinConsumer {
     /// Encodes a nullable struct for a tagged field. The leading 1 marks it as present.
     fn encode(&self) -> Bytes {
-        let mut value = Writer::bare(Form::Compact);
+        let mut value = Writer::unversioned(LengthEncoding::Compact);
         value.varint(1);
         value.i32(self.session_timeout_ms);
         value.count(self.protocols.len());
@@ -224,14 +224,14 @@ impl TargetMetadataValue {
 impl TargetMemberValue {
     pub(super) fn encode(&self) -> Bytes {
         let mut value = writer();
-        topics(&mut value, &self.partitions);
+        write_topics(&mut value, &self.partitions);
         value.end();
         value.finish()
     }
 
     pub(super) fn decode(versioned: (i16, Reader<'_>)) -> Result<Self, RecordError> {
         let mut value = reader(super::TARGET_MEMBER_KEY, versioned)?;
-        let partitions = value.array_of(topic)?;
+        let partitions = value.array_of(read_topic)?;
         value.end()?;
         Ok(Self { partitions })
     }
@@ -243,8 +243,8 @@ impl CurrentMemberValue {
         value.i32(self.epoch);
         value.i32(self.previous_epoch);
         value.i8(self.state as i8);
-        topics(&mut value, &self.assigned);
-        topics(&mut value, &self.pending_revocation);
+        write_topics(&mut value, &self.assigned);
+        write_topics(&mut value, &self.pending_revocation);
         value.end();
         value.finish()
     }
@@ -260,8 +260,8 @@ impl CurrentMemberValue {
                 3 => MemberState::UnreleasedPartitions,
                 _ => return Err(RecordError::Malformed),
             },
-            assigned: value.array_of(topic)?,
-            pending_revocation: value.array_of(topic)?,
+            assigned: value.array_of(read_topic)?,
+            pending_revocation: value.array_of(read_topic)?,
         };
         value.end()?;
         Ok(member)
@@ -291,12 +291,12 @@ impl RegexValue {
 }
 
 fn writer() -> Writer {
-    Writer::new(VERSION, Form::Compact)
+    Writer::new(VERSION, LengthEncoding::Compact)
 }
 
 fn reader(kind: i16, (version, reader): (i16, Reader<'_>)) -> Result<Reader<'_>, RecordError> {
     match version {
-        VERSION => Ok(reader.with_form(Form::Compact)),
+        VERSION => Ok(reader.with_encoding(LengthEncoding::Compact)),
         version => Err(RecordError::UnknownVersion { kind, version }),
     }
 }
@@ -306,7 +306,7 @@ fn write_strings(value: &mut Writer, strings: &[String]) {
     strings.iter().for_each(|string| value.string(string));
 }
 
-fn topics(value: &mut Writer, topics: &[OwnedPartitions]) {
+fn write_topics(value: &mut Writer, topics: &[OwnedPartitions]) {
     value.count(topics.len());
     for topic in topics {
         value.uuid(topic.topic);
@@ -318,7 +318,7 @@ fn topics(value: &mut Writer, topics: &[OwnedPartitions]) {
     }
 }
 
-fn topic(value: &mut Reader<'_>) -> Result<OwnedPartitions, RecordError> {
+fn read_topic(value: &mut Reader<'_>) -> Result<OwnedPartitions, RecordError> {
     let topic = OwnedPartitions {
         topic: value.uuid()?,
         partitions: value.array_of(Reader::index)?,

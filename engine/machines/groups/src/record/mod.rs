@@ -32,7 +32,7 @@ pub use consumer::{
     MemberState, RegexValue, TargetMemberValue, TargetMetadataValue,
 };
 pub use millrace_model::coordinator::RecordError;
-pub(crate) use millrace_model::coordinator::{Form, Reader, Writer};
+pub(crate) use millrace_model::coordinator::{LengthEncoding, Reader, Writer};
 pub use offset::OffsetValue;
 
 use crate::Record;
@@ -171,7 +171,7 @@ impl GroupRecord {
                 partition,
                 value,
             } => {
-                let mut key = Writer::new(OFFSET_KEY, Form::Classic);
+                let mut key = Writer::new(OFFSET_KEY, LengthEncoding::Classic);
                 key.string(group);
                 key.string(topic);
                 key.i32(i32::try_from(*partition).expect("a partition number fits in 31 bits"));
@@ -233,7 +233,7 @@ impl GroupRecord {
                 value.as_ref().map(RegexValue::encode),
             ),
         };
-        let mut key = Writer::new(kind, Form::Classic);
+        let mut key = Writer::new(kind, LengthEncoding::Classic);
         names
             .into_iter()
             .flatten()

@@ -3,7 +3,7 @@
 use ::bytes::Bytes;
 use millrace_model::{LeaderEpoch, Timestamp};
 
-use super::{Form, Reader, RecordError, Writer};
+use super::{LengthEncoding, Reader, RecordError, Writer};
 use crate::{ClientOffset, CommittedOffset};
 
 const KIND: i16 = super::OFFSET_KEY;
@@ -30,7 +30,7 @@ impl OffsetValue {
             Some(_) => WITH_EXPIRY,
             None => FIRST_WITH_EPOCH,
         };
-        let mut value = Writer::new(version, Form::Classic);
+        let mut value = Writer::new(version, LengthEncoding::Classic);
         value.i64(self.committed.offset.0);
         if version >= FIRST_WITH_EPOCH {
             let epoch = self.committed.leader_epoch;
@@ -54,10 +54,10 @@ impl OffsetValue {
             });
         }
         let form = match version {
-            FIRST_FLEXIBLE => Form::Compact,
-            _ => Form::Classic,
+            FIRST_FLEXIBLE => LengthEncoding::Compact,
+            _ => LengthEncoding::Classic,
         };
-        let mut value = reader.with_form(form);
+        let mut value = reader.with_encoding(form);
         let offset = ClientOffset(value.i64()?);
         let leader_epoch = match version {
             FIRST_WITH_EPOCH.. => u32::try_from(value.i32()?).ok().map(LeaderEpoch),

@@ -199,7 +199,7 @@ impl ShareContext<'_> {
 impl ShareHeartbeat {
     fn check(&self, settings: &ShareSettings) -> Result<(), Failure> {
         let topics = self.subscribed_topics.as_deref().unwrap_or_default();
-        let dead_letters = settings.dead_letter_topic.as_ref();
+        let dead_letter_topic = settings.dead_letter_topic.as_ref();
         let message = if !(1..=MAX_SHARE_MEMBER_ID_LEN).contains(&self.member.len()) {
             format!("the member id must have 1 to {MAX_SHARE_MEMBER_ID_LEN} bytes")
         } else if self.member_epoch < LEAVE_EPOCH {
@@ -218,7 +218,7 @@ impl ShareHeartbeat {
             format!("a member can subscribe to at most {MAX_SHARE_TOPICS} topics")
         } else if topics.iter().any(|topic| topic.len() > MAX_TOPIC_NAME_LEN) {
             format!("a topic name must have at most {MAX_TOPIC_NAME_LEN} bytes")
-        } else if let Some(topic) = dead_letters.filter(|topic| topics.contains(topic)) {
+        } else if let Some(topic) = dead_letter_topic.filter(|topic| topics.contains(topic)) {
             format!("`{topic}` is this group's dead-letter topic; consume it with another group")
         } else {
             return Ok(());

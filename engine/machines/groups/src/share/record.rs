@@ -5,7 +5,7 @@ use bytes::Bytes;
 use millrace_model::{LogId, Offset, PartitionId, Timestamp, TopicId};
 
 use super::{StartOffset, StateChange};
-use crate::record::{Form, Reader, Writer};
+use crate::record::{LengthEncoding, Reader, Writer};
 use crate::{Client, Record, RecordError};
 
 const GROUP_KEY: i16 = 1000;
@@ -60,7 +60,7 @@ impl ShareRecord {
             Self::Partition(..) => PARTITION_KEY,
             Self::Subscription(_) => SUBSCRIPTION_KEY,
         };
-        let mut key = Writer::new(kind, Form::Classic);
+        let mut key = Writer::new(kind, LengthEncoding::Classic);
         key.string(group);
         let value = match self {
             Self::Group(value) => encode(*value, GroupValue::write),
@@ -194,7 +194,7 @@ impl PartitionValue {
 }
 
 fn encode<T>(value: Option<T>, write: impl FnOnce(T, &mut Writer)) -> Option<Bytes> {
-    let mut writer = Writer::new(VERSION, Form::Compact);
+    let mut writer = Writer::new(VERSION, LengthEncoding::Compact);
     write(value?, &mut writer);
     writer.end();
     Some(writer.finish())
@@ -207,7 +207,7 @@ fn decode<'a, T>(
 ) -> Result<Option<T>, RecordError> {
     let mut reader = match value.map(Reader::versioned).transpose()? {
         None => return Ok(None),
-        Some((VERSION, reader)) => reader.with_form(Form::Compact),
+        Some((VERSION, reader)) => reader.with_encoding(LengthEncoding::Compact),
         Some((version, _)) => return Err(RecordError::UnknownVersion { kind, version }),
     };
     let value = read(&mut reader)?;

@@ -40,7 +40,7 @@ impl ShareGroup {
                 )));
             }
             ShareOperation::Committed(changes) => {
-                self.committed(context, &changes);
+                self.confirm_changes(context, &changes);
                 return Ok(Some(Response::Done));
             }
             ShareOperation::Restore(logs) => {
@@ -297,7 +297,7 @@ impl ShareGroup {
         logs
     }
 
-    fn committed(&mut self, context: &mut ShareContext<'_>, changes: &[PendingChange]) {
+    fn confirm_changes(&mut self, context: &mut ShareContext<'_>, changes: &[PendingChange]) {
         let before = self.initialized.len();
         for sent in changes {
             // A later change may have replaced the one that was sent.

@@ -12,7 +12,7 @@ use super::{
     Assignment, CopartitionGroup, CurrentAssignment, Endpoint, InternalTopic, MemberMetadata,
     Subtopology, Task, Topology,
 };
-use crate::record::{Form, MemberState, Reader, Writer};
+use crate::record::{LengthEncoding, MemberState, Reader, Writer};
 use crate::{Client, Record, RecordError};
 
 const GROUP_KEY: i16 = 17;
@@ -80,7 +80,7 @@ impl StreamsRecord {
             Self::Current(id, it) => (CURRENT_KEY, Some(id), it.as_ref().map(encode)),
             Self::Topology(it) => (TOPOLOGY_KEY, None, it.as_ref().map(encode)),
         };
-        let mut key = Writer::new(kind, Form::Classic);
+        let mut key = Writer::new(kind, LengthEncoding::Classic);
         key.string(group);
         if let Some(member) = member {
             key.string(member);
@@ -96,10 +96,10 @@ impl StreamsRecord {
         kind: i16,
         mut key: Reader<'_>,
         value: Option<(i16, Reader<'_>)>,
-    ) -> Decoded<Self> {
+    ) -> DecodeResult<Self> {
         let value = match value {
             None => None,
-            Some((VERSION, value)) => Some(value.with_form(Form::Compact)),
+            Some((VERSION, value)) => Some(value.with_encoding(LengthEncoding::Compact)),
             Some((version, _)) => return Err(RecordError::UnknownVersion { kind, version }),
         };
         Ok(match kind {
@@ -118,31 +118,31 @@ pub(super) fn encoded_len(topology: &Topology) -> usize {
     encode(topology).len()
 }
 
-type Decoded<T> = Result<T, RecordError>;
+type DecodeResult<T> = Result<T, RecordError>;
 
 /// A structure of the format. Its fields are followed by tagged fields, which are skipped.
 trait Structure: Sized {
     fn write_fields(&self, w: &mut Writer);
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self>;
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self>;
 
     fn write(&self, w: &mut Writer) {
         self.write_fields(w);
         w.end();
     }
 
-    fn read(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read(r: &mut Reader<'_>) -> DecodeResult<Self> {
         let value = Self::read_fields(r)?;
         r.end().map(|()| value)
     }
 }
 
 fn encode(value: &impl Structure) -> Bytes {
-    let mut w = Writer::new(VERSION, Form::Compact);
+    let mut w = Writer::new(VERSION, LengthEncoding::Compact);
     value.write(&mut w);
     w.finish()
 }
 
-fn decode<T: Structure>(mut value: Option<Reader<'_>>) -> Decoded<Option<T>> {
+fn decode<T: Structure>(mut value: Option<Reader<'_>>) -> DecodeResult<Option<T>> {
     value.as_mut().map(T::read).transpose()
 }
 
@@ -151,7 +151,7 @@ fn write_all<T>(w: &mut Writer, items: &[T], write: impl Fn(&T, &mut Writer)) {
     items.iter().for_each(|it| write(it, w));
 }
 
-fn read_empty(r: &mut Reader<'_>) -> Decoded<()> {
+fn read_empty(r: &mut Reader<'_>) -> DecodeResult<()> {
     r.array_of::<()>(|_| Err(RecordError::Malformed)).map(drop)
 }
 
@@ -160,7 +160,7 @@ impl Structure for i32 {
         w.i32(*self);
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         r.i32()
     }
 }
@@ -171,7 +171,7 @@ impl Structure for (String, String) {
         w.string(&self.1);
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         Ok((r.string()?, r.string()?))
     }
 }
@@ -182,7 +182,7 @@ impl Structure for GroupMetadata {
         w.i64(self.tasks_hash);
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         Ok(Self {
             epoch: r.i32()?,
             tasks_hash: r.i64()?,
@@ -196,7 +196,7 @@ impl Structure for Endpoint {
         w.i16(self.port.cast_signed());
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         Ok(Self {
             host: r.string()?,
             port: r.i16()?.cast_unsigned(),
@@ -223,7 +223,7 @@ impl Structure for MemberMetadata {
         write_all(w, &self.tags, Structure::write);
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         if r.nullable_string()?.is_some() {
             return Err(RecordError::Malformed);
         }
@@ -247,7 +247,7 @@ impl Structure for Assignment {
         write_assignment(w, self, &Epochs::new());
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         read_assignment(r, &mut Epochs::new())
     }
 }
@@ -261,7 +261,7 @@ impl Structure for CurrentAssignment {
         write_assignment(w, &self.revoking, &self.active_since);
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         let mut active_since = Epochs::new();
         let current = Self {
             epoch: r.i32()?,
@@ -290,7 +290,7 @@ impl Structure for Topology {
         write_all(w, &self.subtopologies, Structure::write);
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         Ok(Self {
             epoch: r.i32()?,
             subtopologies: r.array_of(Structure::read)?,
@@ -309,7 +309,7 @@ impl Structure for Subtopology {
         write_all(w, &self.copartition_groups, Structure::write);
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         let (id, sources) = (r.string()?.into(), r.array_of(Reader::string)?);
         read_empty(r)?;
         Ok(Self {
@@ -331,7 +331,7 @@ impl Structure for InternalTopic {
         write_all(w, &self.settings, Structure::write);
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         Ok(Self {
             name: r.string()?,
             partitions: r.index()?,
@@ -348,7 +348,7 @@ impl Structure for CopartitionGroup {
         write_all(w, &self.repartition_sources, |it, w| w.i16(*it));
     }
 
-    fn read_fields(r: &mut Reader<'_>) -> Decoded<Self> {
+    fn read_fields(r: &mut Reader<'_>) -> DecodeResult<Self> {
         let sources = r.array_of(Reader::i16)?;
         read_empty(r)?;
         Ok(Self {
@@ -367,7 +367,7 @@ fn write_assignment(w: &mut Writer, assignment: &Assignment, epochs: &Epochs) {
     w.count(0);
 }
 
-fn read_assignment(r: &mut Reader<'_>, epochs: &mut Epochs) -> Decoded<Assignment> {
+fn read_assignment(r: &mut Reader<'_>, epochs: &mut Epochs) -> DecodeResult<Assignment> {
     let (active, standby) = (read_tasks(r, epochs)?, read_tasks(r, &mut Epochs::new())?);
     read_empty(r).map(|()| Assignment { active, standby })
 }
@@ -383,13 +383,13 @@ fn write_tasks(w: &mut Writer, tasks: &BTreeSet<Task>, epochs: &Epochs) {
         if epochs.is_empty() {
             return w.end();
         }
-        let mut tag = Writer::bare(Form::Compact);
+        let mut tag = Writer::unversioned(LengthEncoding::Compact);
         write_all(&mut tag, tasks, |it, w| w.i32(epochs[*it]));
         w.tagged(&[(EPOCHS_TAG, tag.finish())]);
     });
 }
 
-fn read_tasks(r: &mut Reader<'_>, epochs: &mut Epochs) -> Decoded<BTreeSet<Task>> {
+fn read_tasks(r: &mut Reader<'_>, epochs: &mut Epochs) -> DecodeResult<BTreeSet<Task>> {
     let groups = r.array_of(|r| {
         let id: Arc<str> = r.string()?.into();
         let tasks = r.array_of(|r| {

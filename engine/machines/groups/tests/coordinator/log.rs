@@ -4,7 +4,7 @@ use millrace_groups::{Coordinator, GroupRecord, GroupSettings, LogBatch, Record}
 use millrace_model::{Timestamp, TransactionResult};
 
 /// Returns a state machine that has replayed these batches and is not yet serving.
-pub(crate) fn replayed<'a>(
+pub(crate) fn replay<'a>(
     settings: &GroupSettings,
     seed: u64,
     log: impl IntoIterator<Item = &'a LogBatch>,
@@ -37,7 +37,7 @@ pub(crate) fn replayed<'a>(
 }
 
 /// Splits a checkpoint into batches of at most `max` records.
-pub(crate) fn parts(checkpoint: Vec<LogBatch>, max: usize) -> Vec<LogBatch> {
+pub(crate) fn split_checkpoint(checkpoint: Vec<LogBatch>, max: usize) -> Vec<LogBatch> {
     let mut parts = Vec::new();
     for batch in checkpoint {
         match batch {

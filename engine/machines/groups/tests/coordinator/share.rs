@@ -142,7 +142,7 @@ impl World {
     }
 
     /// Returns the member epoch, the interval and the assignment.
-    fn beat(
+    fn heartbeat(
         &mut self,
         member: &str,
         member_epoch: i32,
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// Returns what the shell would send now.
+    /// Returns the changes that the caller would send now.
     fn pending(&mut self) -> Vec<PendingChange> {
         let response = self
             .is_sending
@@ -208,33 +208,33 @@ fn reset(offset: u64) -> ShareOperation {
 #[test]
 fn partitions_are_assigned_once_initialized_and_again_after_a_lost_response() {
     let mut world = World::new();
-    assert_eq!(world.beat("a", 1), Err(ErrorCode::GroupIdNotFound));
-    assert_eq!(world.beat("", 0), Err(ErrorCode::InvalidRequest));
+    assert_eq!(world.heartbeat("a", 1), Err(ErrorCode::GroupIdNotFound));
+    assert_eq!(world.heartbeat("", 0), Err(ErrorCode::InvalidRequest));
     assert_eq!(world.coordinator.groups(), 0);
-    assert_eq!(world.beat("a", 0), Ok((1, 100, Some(vec![]))));
-    assert_eq!(world.beat("a", 1), Ok((1, 100, None)));
+    assert_eq!(world.heartbeat("a", 0), Ok((1, 100, Some(vec![]))));
+    assert_eq!(world.heartbeat("a", 1), Ok((1, 100, None)));
     assert_eq!(world.commit(), [Initialize(EndAt(Timestamp(0))); 2]);
     for _ in 0..2 {
-        assert_eq!(world.beat("a", 1), Ok((2, 5_000, Some(vec![0, 1]))));
+        assert_eq!(world.heartbeat("a", 1), Ok((2, 5_000, Some(vec![0, 1]))));
     }
-    assert_eq!(world.beat("a", 2), Ok((2, 5_000, None)));
-    assert_eq!(world.beat("b", 0), Ok((3, 5_000, Some(vec![1]))));
-    assert_eq!(world.beat("a", 2), Ok((3, 5_000, Some(vec![0]))));
-    assert_eq!(world.beat("a", 1), Err(ErrorCode::FencedMemberEpoch));
-    assert_eq!(world.beat("c", 0), Err(ErrorCode::GroupMaxSizeReached));
+    assert_eq!(world.heartbeat("a", 2), Ok((2, 5_000, None)));
+    assert_eq!(world.heartbeat("b", 0), Ok((3, 5_000, Some(vec![1]))));
+    assert_eq!(world.heartbeat("a", 2), Ok((3, 5_000, Some(vec![0]))));
+    assert_eq!(world.heartbeat("a", 1), Err(ErrorCode::FencedMemberEpoch));
+    assert_eq!(world.heartbeat("c", 0), Err(ErrorCode::GroupMaxSizeReached));
     world.fail_over();
     world.advance(44_000);
-    assert_eq!(world.beat("a", 3), Ok((4, 5_000, Some(vec![0]))));
+    assert_eq!(world.heartbeat("a", 3), Ok((4, 5_000, Some(vec![0]))));
     world.advance(1_000);
-    assert_eq!(world.beat("b", 3), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(world.beat("a", 4), Ok((5, 5_000, Some(vec![0, 1]))));
+    assert_eq!(world.heartbeat("b", 3), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(world.heartbeat("a", 4), Ok((5, 5_000, Some(vec![0, 1]))));
 }
 
 #[test]
 fn only_a_recent_subscription_waits_for_its_start_offsets() {
     let mut world = World::new();
     world.advance(7);
-    assert!(world.beat("a", 0).is_ok());
+    assert!(world.heartbeat("a", 0).is_ok());
     assert_eq!(world.operate(ShareOperation::AwaitStartOffsets), None);
     world.advance(JOIN_WAIT_MS);
     assert_eq!(
@@ -249,13 +249,13 @@ fn only_a_recent_subscription_waits_for_its_start_offsets() {
 #[test]
 fn added_partitions_and_recreated_topics_start_at_their_beginning() {
     let mut world = World::new();
-    assert!(world.beat("a", 0).is_ok() && world.beat("a", -1).is_ok());
+    assert!(world.heartbeat("a", 0).is_ok() && world.heartbeat("a", -1).is_ok());
     assert_eq!(world.commit(), [Initialize(EndAt(Timestamp(0))); 2]);
     world.set_topic(1, 3);
     world.checkpoint();
     world.fail_over();
     world.advance(1 << 40);
-    assert!(world.beat("b", 0).is_ok());
+    assert!(world.heartbeat("b", 0).is_ok());
     assert_eq!(world.commit(), [Initialize(Earliest)]);
     world.set_topic(1, 4);
     assert_eq!(world.commit(), [Initialize(Earliest)]);
@@ -268,7 +268,7 @@ fn added_partitions_and_recreated_topics_start_at_their_beginning() {
 #[test]
 fn an_empty_group_follows_its_topic_until_its_offsets_are_deleted() {
     let mut world = World::new();
-    assert!(world.beat("a", 0).is_ok() && world.beat("a", -1).is_ok());
+    assert!(world.heartbeat("a", 0).is_ok() && world.heartbeat("a", -1).is_ok());
     world.commit();
     world.topics = Arc::default();
     world.fail_over();
@@ -301,14 +301,14 @@ fn a_reset_outlives_its_request_and_its_coordinator() {
     assert_eq!(world.responses, []);
     assert_eq!(world.commit(), [Initialize(StartOffset::Offset(Offset(7)))]);
     assert!(matches!(world.responses[..], [(_, Response::Done)]));
-    assert!(world.beat("a", 0).is_ok());
+    assert!(world.heartbeat("a", 0).is_ok());
     assert_eq!(
         world.commit(),
         [Initialize(EndAt(Timestamp(STATE_CHANGE_TIMEOUT_MS)))]
     );
     assert_eq!(code(world.operate(reset(1))), ErrorCode::NonEmptyGroup);
     assert_eq!(code(world.delete()), ErrorCode::NonEmptyGroup);
-    assert!(world.beat("a", -1).is_ok());
+    assert!(world.heartbeat("a", -1).is_ok());
     assert_eq!(world.delete(), None);
     assert_eq!(world.commit(), [Delete; 2]);
     assert_eq!(world.coordinator.snapshot(), []);
@@ -326,10 +326,10 @@ fn state_epochs_never_decrease_and_no_state_outlives_its_group() {
                 2 => drop(world.operate(ShareOperation::DeleteTopics(vec![TopicId([1; 16])]))),
                 3 => world.checkpoint(),
                 4 => world.fail_over(),
-                5 => drop(world.beat("a", -1)),
+                5 => drop(world.heartbeat("a", -1)),
                 6 => {
                     let assigned = world
-                        .beat("a", 0)
+                        .heartbeat("a", 0)
                         .ok()
                         .and_then(|it| it.2)
                         .expect("an assignment");

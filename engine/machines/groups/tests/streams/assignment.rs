@@ -25,11 +25,11 @@ fn assert_exclusive(threads: &[Thread], seed: u64) {
 }
 
 /// Sends a heartbeat. A thread that is fenced closes its tasks and rejoins.
-fn beat_or_rejoin(rig: &mut Rig, member: &mut Thread) {
-    if let Err(code) = rig.try_beat(member) {
+fn heartbeat_or_rejoin(rig: &mut Rig, member: &mut Thread) {
+    if let Err(code) = rig.try_heartbeat(member) {
         assert_eq!(code, ErrorCode::FencedMemberEpoch);
         *member = thread(&member.id);
-        rig.beat(member);
+        rig.heartbeat(member);
     }
 }
 
@@ -50,7 +50,7 @@ fn random_histories_keep_tasks_exclusive_and_converge() {
             match random.u8(..30) {
                 0..3 => {
                     let mut new = thread(&format!("{}{step}", random.char('a'..='d')));
-                    rig.beat(&mut new);
+                    rig.heartbeat(&mut new);
                     threads.push(new);
                 }
                 3..5 if threads.len() > 1 => rig.leave(&threads.remove(at)),
@@ -75,13 +75,13 @@ fn random_histories_keep_tasks_exclusive_and_converge() {
                     owned: None,
                     ..rig.request(&threads[at])
                 })),
-                _ => beat_or_rejoin(&mut rig, &mut threads[at]),
+                _ => heartbeat_or_rejoin(&mut rig, &mut threads[at]),
             }
             assert_exclusive(&threads, seed);
         }
         threads
             .iter_mut()
-            .for_each(|it| beat_or_rejoin(&mut rig, it));
+            .for_each(|it| heartbeat_or_rejoin(&mut rig, it));
         rig.settle(&mut threads);
         assert_exclusive(&threads, seed);
 

@@ -28,7 +28,7 @@ fn invalid_heartbeats_are_rejected() {
     rig.settings.streams.max_size = 1;
     rig.reload();
     let join = rig.request(&a);
-    rig.beat(&mut a);
+    rig.heartbeat(&mut a);
     let later_request = rig.request(&a);
     let cases: [(_, Fault, ErrorCode); 15] = [
         (&join, |it| drop(it.topology.take()), InvalidRequest),
@@ -70,11 +70,11 @@ fn invalid_heartbeats_are_rejected() {
 fn the_topology_changes_only_after_the_group_is_deleted() {
     let mut rig = Rig::stateful(2);
     let delete = Request::Delete { group: "g".into() };
-    rig.beat(&mut thread("a"));
+    rig.heartbeat(&mut thread("a"));
     assert_eq!(rig.call(delete.clone()), Err(NonEmptyGroup));
     rig.leave(&thread("a"));
     rig.topology.subtopologies = vec![subtopology_reading("0", &["in"])];
-    assert_eq!(rig.try_beat(&mut thread("a")), Err(InvalidRequest));
+    assert_eq!(rig.try_heartbeat(&mut thread("a")), Err(InvalidRequest));
     rig.call(delete).unwrap();
     rig.reload();
     rig.settle(&mut [thread("a")]);
@@ -83,15 +83,15 @@ fn the_topology_changes_only_after_the_group_is_deleted() {
 #[test]
 fn slow_and_silent_members_are_removed_also_after_a_load() {
     let (mut rig, [mut a, mut b]) = (Rig::stateful(2), ["a", "b"].map(thread));
-    rig.beat(&mut a);
-    rig.beat(&mut b);
+    rig.heartbeat(&mut a);
+    rig.heartbeat(&mut b);
     rig.send(rig.request(&a)).unwrap();
     rig.reload();
     rig.advance(REBALANCE_TIMEOUT_MS - 1);
     rig.send(rig.request(&a)).unwrap();
     rig.advance(1);
-    assert_eq!(rig.try_beat(&mut a), Err(UnknownMemberId));
-    rig.beat(&mut b);
+    assert_eq!(rig.try_heartbeat(&mut a), Err(UnknownMemberId));
+    rig.heartbeat(&mut b);
     assert_eq!(b.running.active.len(), 2);
     rig.reload();
     rig.advance(45_000);
@@ -104,12 +104,15 @@ fn the_first_assignment_is_delayed() {
     rig.settings.streams.initial_rebalance_delay_ms = 3_000;
     rig.reload();
     for thread in &mut threads {
-        assert_eq!(codes(&rig.beat(thread)), [StatusCode::AssignmentDelayed]);
+        assert_eq!(
+            codes(&rig.heartbeat(thread)),
+            [StatusCode::AssignmentDelayed]
+        );
         assert!(thread.running.active.is_empty());
         rig.advance(1_500);
     }
     for thread in &mut threads {
-        assert_eq!(codes(&rig.beat(thread)), []);
+        assert_eq!(codes(&rig.heartbeat(thread)), []);
         assert_eq!(thread.running.active.len(), 1);
     }
 }
@@ -125,11 +128,11 @@ fn a_shutdown_request_lasts_until_the_group_is_empty() {
     };
     rig.send(leave).unwrap();
     assert_eq!(
-        codes(&rig.beat(&mut threads[1])),
+        codes(&rig.heartbeat(&mut threads[1])),
         [StatusCode::ShutdownApplication]
     );
     rig.leave(&threads[1]);
-    assert_eq!(codes(&rig.beat(&mut thread("c"))), []);
+    assert_eq!(codes(&rig.heartbeat(&mut thread("c"))), []);
 }
 
 fn commit(epoch: i32, partition: u32) -> CommitOffset {
@@ -157,11 +160,11 @@ fn an_older_epoch_commits_only_tasks_owned_since_then() {
     let (mut rig, mut threads) = (Rig::stateful(2), ["a", "b"].map(thread));
     let errors =
         |rig: &mut Rig, epoch| [0, 1].map(|it| rig.call(Request::Commit(commit(epoch, it))).err());
-    let first = rig.beat(&mut threads[0]).member_epoch;
+    let first = rig.heartbeat(&mut threads[0]).member_epoch;
     rig.settle(&mut threads);
     assert_eq!(errors(&mut rig, first), [None, Some(StaleMemberEpoch)]);
     rig.leave(&threads[1]);
-    let last = rig.beat(&mut threads[0]).member_epoch;
+    let last = rig.heartbeat(&mut threads[0]).member_epoch;
     rig.log = rig.snapshot();
     rig.reload();
     assert_eq!(errors(&mut rig, first), [None, Some(StaleMemberEpoch)]);

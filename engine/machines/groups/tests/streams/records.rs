@@ -25,7 +25,7 @@ fn records() -> Vec<Record> {
         sources: vec![0],
         ..Default::default()
     });
-    rig.beat(&mut thread("a"));
+    rig.heartbeat(&mut thread("a"));
     rig.snapshot()
 }
 

@@ -176,7 +176,7 @@ impl Rig {
     }
 
     /// Sends a heartbeat and applies its response.
-    pub(crate) fn try_beat(
+    pub(crate) fn try_heartbeat(
         &mut self,
         thread: &mut Thread,
     ) -> Result<StreamsHeartbeatResponse, ErrorCode> {
@@ -188,12 +188,12 @@ impl Rig {
         Ok(response)
     }
 
-    pub(crate) fn beat(&mut self, thread: &mut Thread) -> StreamsHeartbeatResponse {
-        self.try_beat(thread).unwrap()
+    pub(crate) fn heartbeat(&mut self, thread: &mut Thread) -> StreamsHeartbeatResponse {
+        self.try_heartbeat(thread).unwrap()
     }
 
     pub(crate) fn leave(&mut self, thread: &Thread) {
-        self.beat(&mut Thread {
+        self.heartbeat(&mut Thread {
             epoch: -1,
             ..thread.clone()
         });
@@ -203,7 +203,7 @@ impl Rig {
         for _ in 0..5 {
             threads
                 .iter_mut()
-                .for_each(|thread| drop(self.beat(thread)));
+                .for_each(|thread| drop(self.heartbeat(thread)));
         }
         assert_eq!(self.describe().state, GroupState::Stable);
     }

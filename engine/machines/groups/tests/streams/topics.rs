@@ -28,11 +28,11 @@ fn join() -> Vec<Subtopology> {
 #[test]
 fn tasks_are_assigned_only_while_all_topics_fit() {
     let (mut rig, mut a) = (Rig::new(join(), &[("x", 4)]), thread("a"));
-    let response = rig.beat(&mut a);
+    let response = rig.heartbeat(&mut a);
     assert_eq!(codes(&response), [MissingSourceTopics]);
     assert_eq!(response.missing_topics, []);
     rig.set_topic("y", 3);
-    let response = rig.beat(&mut a);
+    let response = rig.heartbeat(&mut a);
     assert_eq!(codes(&response), [MissingInternalTopics]);
     assert_eq!(
         response.missing_topics,
@@ -44,14 +44,17 @@ fn tasks_are_assigned_only_while_all_topics_fit() {
     );
     rig.set_topic("log", 3);
     rig.set_topic("r", 3);
-    assert_eq!(codes(&rig.beat(&mut a)), []);
+    assert_eq!(codes(&rig.heartbeat(&mut a)), []);
     rig.reload();
     assert_eq!(
         (rig.describe().state, a.running.active.len()),
         (GroupState::Stable, 7)
     );
     rig.set_topic("y", 5);
-    assert_eq!(codes(&rig.beat(&mut a)), [IncorrectlyPartitionedTopics]);
+    assert_eq!(
+        codes(&rig.heartbeat(&mut a)),
+        [IncorrectlyPartitionedTopics]
+    );
     assert!(a.running.active.is_empty());
 }
 
@@ -63,7 +66,7 @@ fn partition_counts_propagate_through_chains_and_cycles() {
     topology[0]
         .repartition_sources
         .push(internal_topic("back", 0));
-    let response = Rig::new(topology, &[("x", 4), ("y", 3)]).beat(&mut thread("a"));
+    let response = Rig::new(topology, &[("x", 4), ("y", 3)]).heartbeat(&mut thread("a"));
     assert_eq!(
         response.missing_topics,
         ["back", "log", "r"].map(|it| internal_topic(it, 4))
@@ -85,7 +88,7 @@ fn unequal_joined_topics_and_too_many_tasks_are_reported() {
         explicit,
         vec![subtopology_reading("0", &["huge"])],
     ] {
-        let response = Rig::new(topology, &topics).beat(&mut thread("a"));
+        let response = Rig::new(topology, &topics).heartbeat(&mut thread("a"));
         assert_eq!(codes(&response), [IncorrectlyPartitionedTopics]);
         assert_eq!(response.missing_topics, []);
     }
@@ -108,7 +111,7 @@ fn an_invalid_topology_creates_no_group() {
         let mut rig = Rig::new(join(), &[]);
         fault(&mut rig.topology.subtopologies);
         assert_eq!(
-            rig.try_beat(&mut thread("a")),
+            rig.try_heartbeat(&mut thread("a")),
             Err(ErrorCode::StreamsInvalidTopology)
         );
         assert_eq!(rig.coordinator.groups(), 0);
@@ -124,7 +127,7 @@ fn endpoints_list_existing_partitions_after_each_change_and_load() {
     let mut threads = ["a1", "a2"].map(thread);
     rig.settle(&mut threads);
     let mut partitions = |rig: &mut Rig| {
-        let endpoints = rig.beat(&mut threads[0]).endpoints?;
+        let endpoints = rig.heartbeat(&mut threads[0]).endpoints?;
         Some(
             endpoints
                 .into_values()

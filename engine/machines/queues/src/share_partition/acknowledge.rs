@@ -9,7 +9,7 @@ use crate::planted::{Planted, is_planted};
 use crate::ranges::{Phase, RecordState, width};
 use crate::{Cause, Context};
 
-/// A consumer's verdict on records.
+/// How a consumer acknowledges records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcknowledgeType {
     /// The offsets have no records.
@@ -24,12 +24,12 @@ pub enum AcknowledgeType {
     Renew,
 }
 
-/// A verdict on consecutive records.
+/// An acknowledgement of consecutive records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     /// Their offsets.
     pub offsets: Range<Offset>,
-    /// The verdict.
+    /// The acknowledgement type.
     pub kind: AcknowledgeType,
 }
 

@@ -38,7 +38,7 @@ pub struct AcquiredRange {
 pub struct AcquireRequest {
     /// The owner of the new locks.
     pub holder: Holder,
-    /// Identifies the fetch for [`SharePartition::give_back`].
+    /// Identifies the fetch for [`SharePartition::undo_acquisitions`].
     pub fetch: u64,
     /// The record limit.
     pub max_records: u32,

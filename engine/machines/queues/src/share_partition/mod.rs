@@ -128,7 +128,7 @@ impl SharePartition {
     }
 
     /// Undoes the acquisitions of a fetch whose response was not sent.
-    pub fn give_back(&mut self, holder: &Holder, fetch: u64) {
+    pub fn undo_acquisitions(&mut self, holder: &Holder, fetch: u64) {
         for (offsets, count) in self.locked(|it| it.fetch == fetch && it.holder == *holder) {
             let count = count - u16::from(!is_planted(Planted::UnsentCounts));
             self.ranges

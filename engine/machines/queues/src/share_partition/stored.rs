@@ -112,7 +112,7 @@ fn stored_form(state: &RecordState) -> StoredState {
         Phase::Backoff(_) if is_planted(Planted::BackoffNotStored) => StoredState::Available(count),
         Phase::Available => StoredState::Available(count),
         Phase::Backoff(until) => StoredState::Backoff(count, until),
-        // The delivery may still be given back.
+        // The acquisition may still be undone.
         Phase::Acquired(_) => StoredState::Available(count - 1),
         Phase::Archiving(cause) => StoredState::Archiving(count, cause),
     }

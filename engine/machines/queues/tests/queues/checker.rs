@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use millrace_queues::{AcknowledgeType, Holder, Settings};
 
 /// The violated rule.
-pub(crate) type Verdict = Result<(), &'static str>;
+pub(crate) type CheckResult = Result<(), &'static str>;
 
-pub(crate) fn require(condition: bool, rule: &'static str) -> Verdict {
+pub(crate) fn require(condition: bool, rule: &'static str) -> CheckResult {
     condition.then_some(()).ok_or(rule)
 }
 
@@ -67,7 +67,7 @@ impl Checker {
         id: u64,
         holder: &Holder,
         count: u16,
-    ) -> Verdict {
+    ) -> CheckResult {
         let record = self.records.entry(id).or_default();
         for &(_, until) in record.guarantees.iter().filter(|it| it.0 <= at.epoch) {
             require(until < i64::MAX, "(b) delivered after a confirmed verdict")?;
@@ -101,7 +101,7 @@ impl Checker {
         delivery.is_some_and(|it| *it.holder.member == *member && at.now < it.locked_until)
     }
 
-    /// Records a verdict on a held record. Returns until when its confirmation forbids a delivery.
+    /// Records an acknowledgement. Returns until when its confirmation forbids a delivery.
     pub(crate) fn record_acknowledgement(
         &mut self,
         at: ObservationTime,
@@ -152,7 +152,7 @@ impl Checker {
             .for_each(|it| it.locked_until = 0);
     }
 
-    pub(crate) fn record_dead_letter(&mut self, id: u64) -> Verdict {
+    pub(crate) fn record_dead_letter(&mut self, id: u64) -> CheckResult {
         let record = self.records.entry(id).or_default();
         record.has_dead_letter = true;
         require(record.may_be_dead, "(c) a dead letter for a live record")
@@ -171,14 +171,14 @@ impl Checker {
             .for_each(|it| it.guarantees.clear());
     }
 
-    pub(crate) fn check_start(&self, start: u64) -> Verdict {
+    pub(crate) fn check_start(&self, start: u64) -> CheckResult {
         require(
             start >= self.confirmed_start,
             "(e) the start offset went back",
         )
     }
 
-    pub(crate) fn check_finished(&self, id: u64) -> Verdict {
+    pub(crate) fn check_finished(&self, id: u64) -> CheckResult {
         let is_dead =
             |it: &Record| it.has_dead_letter || it.may_be_dead && !self.settings.has_dead_letters;
         let is_finished = self

@@ -25,7 +25,7 @@ fn a_count_is_never_too_high_and_is_exact_after_a_scan() {
                 3..6 => start = (start + random.u64(..9)).min(backlog.end.0),
                 6 => {
                     is_hole[offset] = true;
-                    counts.compacted();
+                    counts.mark_outdated();
                 }
                 7 => {
                     is_hole[offset..].fill(false);

@@ -12,7 +12,7 @@ use millrace_model::{LeaderEpoch, LeaderEpochs, Offset, Timestamp};
 use millrace_queues::AcknowledgeType::{Accept, Reject, Release, Renew};
 use millrace_queues::*;
 
-use crate::checker::{Checker, ObservationTime, Verdict, require};
+use crate::checker::{CheckResult, Checker, ObservationTime, require};
 
 const STEPS: usize = 400;
 const GROUPS: [&str; 2] = ["g", "h"];
@@ -103,7 +103,7 @@ impl World {
         world
     }
 
-    fn step(&mut self) -> Verdict {
+    fn step(&mut self) -> CheckResult {
         let group = self.rng.usize(..4) / 3;
         match self.rng.u32(..200) {
             0..90 => self.consume(group)?,
@@ -202,7 +202,7 @@ impl World {
             start: logs.log_start,
             end: self.end(),
         };
-        self.leader.state.lead(&log);
+        self.leader.state.become_leader(&log);
     }
 
     fn produce(&mut self) {
@@ -276,7 +276,7 @@ impl World {
         }
     }
 
-    fn consume(&mut self, group: usize) -> Verdict {
+    fn consume(&mut self, group: usize) -> CheckResult {
         let session = self.rng.u64(..4);
         let holder = Holder {
             session,
@@ -305,7 +305,7 @@ impl World {
         }
     }
 
-    fn fetch(&mut self, group: usize, holder: &Holder) -> Verdict {
+    fn fetch(&mut self, group: usize, holder: &Holder) -> CheckResult {
         let (fetch, end) = (self.rng.u64(..), self.end());
         let request = AcquireRequest {
             holder: holder.clone(),
@@ -330,7 +330,7 @@ impl World {
             });
         }
         if self.rng.u8(..8) == 0 {
-            self.update(group, |it, _| it.give_back(holder, fetch));
+            self.update(group, |it, _| it.undo_acquisitions(holder, fetch));
             return Ok(());
         }
         for AcquiredRange {
@@ -358,7 +358,7 @@ impl World {
         holder: &Holder,
         offsets: Range<Offset>,
         kind: AcknowledgeType,
-    ) -> Verdict {
+    ) -> CheckResult {
         let Some(Summary { start, .. }) = self.summary(group) else {
             return Ok(());
         };
@@ -393,7 +393,7 @@ impl World {
         Ok(())
     }
 
-    fn write_dead_letters(&mut self, group: usize) -> Verdict {
+    fn write_dead_letters(&mut self, group: usize) -> CheckResult {
         if let Some(Some(DeadRange { offsets, .. })) =
             self.update(group, |it, _| it.archiving().next())
             && self.leader.state.is_committed(self.leader.state.barrier())
@@ -408,7 +408,7 @@ impl World {
     }
 
     /// Consumes everything without faults, and checks that no record was lost.
-    fn drain(&mut self, group: usize) -> Verdict {
+    fn drain(&mut self, group: usize) -> CheckResult {
         self.target_epochs[group] += u64::from(self.target_epochs[group].is_multiple_of(4));
         let holder = Holder {
             session: 9,

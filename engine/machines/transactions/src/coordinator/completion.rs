@@ -4,12 +4,12 @@
 use millrace_model::{ErrorCode, Timestamp};
 
 use super::Coordinator;
-use super::requests::Waiting;
+use super::requests::HoldState;
 use crate::{Effect, MarkerId, Partitions};
 
 impl Coordinator {
     /// Queues markers for a transaction whose outcome is decided and durable.
-    pub(super) fn mark(&mut self, now: Timestamp, id: &str, effects: &mut Vec<Effect>) {
+    pub(super) fn queue_markers(&mut self, now: Timestamp, id: &str, effects: &mut Vec<Effect>) {
         let Some(transaction) = self.transactions.get(id) else {
             return;
         };
@@ -31,7 +31,7 @@ impl Coordinator {
             return;
         };
         let id = result.transactional_id;
-        self.marked(now, &id, &result.done, effects);
+        self.complete_partitions(now, &id, &result.done, effects);
         let Some(transaction) = self.transactions.get_mut(&id) else {
             return;
         };
@@ -50,7 +50,7 @@ impl Coordinator {
     }
 
     /// Records that these partitions have their marker or need none.
-    pub(super) fn marked(
+    pub(super) fn complete_partitions(
         &mut self,
         now: Timestamp,
         id: &str,
@@ -60,7 +60,7 @@ impl Coordinator {
         let mut was_last = false;
         if let Some(transaction) = self.transactions.get_mut(id) {
             for (topic, partition) in partitions.iter() {
-                was_last |= transaction.is_marked(topic, partition);
+                was_last |= transaction.complete_partition(topic, partition);
             }
         }
         if was_last {
@@ -75,7 +75,7 @@ impl Coordinator {
         }
         self.write(id, effects);
         for (ticket, request) in self.held.release(id) {
-            self.serve(now, ticket, request, Waiting::HasWaited, effects);
+            self.serve(now, ticket, request, HoldState::AlreadyHeld, effects);
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::responses::TransactionResponses;
 use crate::timers::Timers;
 use crate::transaction::Transaction;
 use crate::{Effect, Input, Leaders, Response, TransactionRecord, TransactionSettings};
-use requests::Waiting;
+use requests::HoldState;
 
 /// The coordinator for the transactional ids of one partition of `__transaction_state`.
 ///
@@ -47,7 +47,7 @@ enum Phase {
     Replaying,
     Serving,
     /// A write has failed, so the in-memory state no longer matches the log.
-    Dead,
+    Failed,
 }
 
 impl Coordinator {
@@ -118,13 +118,15 @@ impl Coordinator {
         self.ids.mark_refill_needed();
         let timeouts = self.transactions.values();
         for timeout_at in timeouts.filter_map(Transaction::timeout_at) {
-            self.timers.opened(timeout_at);
+            self.timers.register_timeout(timeout_at);
         }
         let ending = self.transactions.iter();
         let ending = ending.filter(|(_, transaction)| transaction.state().is_ending());
         let ending: Vec<String> = ending.map(|(id, _)| id.clone()).collect();
         if !is_planted(Planted::EndNotResumed) {
-            ending.iter().for_each(|id| self.mark(now, id, effects));
+            ending
+                .iter()
+                .for_each(|id| self.queue_markers(now, id, effects));
         }
         self.finish(now, leaders, effects);
     }
@@ -150,7 +152,7 @@ impl Coordinator {
             Input::Request { ticket, request } => {
                 self.responses.open(ticket);
                 match request.check(&self.settings) {
-                    Ok(()) => self.serve(now, ticket, request, Waiting::MayWait, effects),
+                    Ok(()) => self.serve(now, ticket, request, HoldState::MayHold, effects),
                     Err(code) => self.fail(None, ticket, code, effects),
                 }
             }
@@ -160,11 +162,11 @@ impl Coordinator {
             }
             Input::Written(write) => {
                 for (id, write) in self.responses.written(write, effects) {
-                    self.written(now, &id, write, effects);
+                    self.handle_durable_write(now, &id, write, effects);
                 }
             }
             Input::WriteFailed(_, code) => {
-                self.phase = Phase::Dead;
+                self.phase = Phase::Failed;
                 self.responses.fail_all(code_of_failed_write(code), effects);
                 return;
             }
@@ -207,13 +209,19 @@ impl Coordinator {
     }
 
     /// Handles a durable write of this id.
-    fn written(&mut self, now: Timestamp, id: &str, write: WriteId, effects: &mut Vec<Effect>) {
+    fn handle_durable_write(
+        &mut self,
+        now: Timestamp,
+        id: &str,
+        write: WriteId,
+        effects: &mut Vec<Effect>,
+    ) {
         let transaction = self.transactions.get_mut(id);
         let newest = transaction.filter(|transaction| transaction.write == Some(write));
         if let Some(transaction) = newest {
             transaction.write = None;
             if transaction.state().is_ending() && !is_planted(Planted::MarkerBeforeWritten) {
-                self.mark(now, id, effects);
+                self.queue_markers(now, id, effects);
             }
         }
     }
@@ -225,7 +233,7 @@ impl Coordinator {
         self.markers.tick(now);
         let (timeouts, expiry) = self.timers.tick(now);
         if timeouts {
-            self.time_out(now, effects);
+            self.abort_timed_out(now, effects);
         }
         if expiry {
             self.expire(now, effects);
@@ -238,7 +246,7 @@ impl Coordinator {
             .markers
             .send(self.epoch, leaders, &self.transactions, effects);
         for (id, partitions) in deleted {
-            self.marked(now, &id, &partitions, effects);
+            self.complete_partitions(now, &id, &partitions, effects);
         }
         self.ids.request_refill(effects);
         let others = [self.markers.next_due(), self.held.next_due()];

@@ -11,7 +11,7 @@ const MAX_TOMBSTONES_PER_WRITE: usize = 1_000;
 
 impl Coordinator {
     /// Aborts the transactions that have timed out.
-    pub(super) fn time_out(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    pub(super) fn abort_timed_out(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         let flow = self.settings.version.flow();
         let mut aborted = Vec::new();
         for (id, transaction) in &mut self.transactions {
@@ -26,7 +26,7 @@ impl Coordinator {
                 && transaction.abort(now, holder, flow, &mut self.ids).is_ok();
             match is_aborted {
                 true => aborted.push(id.clone()),
-                false => self.timers.opened(timeout_at),
+                false => self.timers.register_timeout(timeout_at),
             }
         }
         aborted.iter().for_each(|id| self.write(id, effects));

@@ -6,7 +6,7 @@ use millrace_model::{ErrorCode, Timestamp};
 use super::Coordinator;
 use crate::record::max_bytes;
 use crate::timers::after;
-use crate::transaction::{EndResult, Initialized, Transaction};
+use crate::transaction::{EndResult, InitResult, Transaction};
 use crate::{
     AddPartitions, Effect, EndTransaction, InitProducer, ListFilter, Producer, Request, Response,
 };
@@ -16,9 +16,9 @@ const LIMIT_REPORT_INTERVAL_MS: u32 = 60_000;
 
 /// Whether a request may be held until the previous transaction completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Waiting {
-    MayWait,
-    HasWaited,
+pub(super) enum HoldState {
+    MayHold,
+    AlreadyHeld,
 }
 
 impl Coordinator {
@@ -27,14 +27,14 @@ impl Coordinator {
         now: Timestamp,
         ticket: Ticket,
         request: Request,
-        waiting: Waiting,
+        hold_state: HoldState,
         effects: &mut Vec<Effect>,
     ) {
-        if waiting == Waiting::MayWait && self.should_hold(&request) {
+        if hold_state == HoldState::MayHold && self.should_hold(&request) {
             return self.hold(now, ticket, request);
         }
         match request {
-            Request::Init(init) => self.init(now, ticket, init, waiting, effects),
+            Request::Init(init) => self.init(now, ticket, init, hold_state, effects),
             Request::Add(add) => self.add(now, ticket, &add, effects),
             Request::Verify(verify) => self.verify(ticket, &verify, effects),
             Request::End(end) => self.end(now, ticket, &end, effects),
@@ -74,7 +74,7 @@ impl Coordinator {
         now: Timestamp,
         ticket: Ticket,
         init: InitProducer,
-        waiting: Waiting,
+        hold_state: HoldState,
         effects: &mut Vec<Effect>,
     ) {
         let Some(id) = init.transactional_id.clone() else {
@@ -94,13 +94,13 @@ impl Coordinator {
             None => self.create(now, &id, timeout_ms, effects),
         };
         match initialized {
-            Ok(Initialized::Granted(producer)) => {
+            Ok(InitResult::Granted(producer)) => {
                 self.write(&id, effects);
                 self.respond_when_durable(&id, ticket, Response::Initialized(producer), effects);
             }
-            Ok(Initialized::Aborts) => {
+            Ok(InitResult::Aborting) => {
                 self.write(&id, effects);
-                if waiting == Waiting::MayWait && self.settings.hold_max_ms > 0 {
+                if hold_state == HoldState::MayHold && self.settings.hold_max_ms > 0 {
                     return self.hold(now, ticket, Request::Init(init));
                 }
                 self.fail(
@@ -120,7 +120,7 @@ impl Coordinator {
         id: &str,
         timeout_ms: u32,
         effects: &mut Vec<Effect>,
-    ) -> Result<Initialized, ErrorCode> {
+    ) -> Result<InitResult, ErrorCode> {
         let max = usize::try_from(self.settings.max_ids).unwrap_or(usize::MAX);
         if self.transactions.len() >= max {
             if self.next_limit_report.is_none_or(|next| next <= now) {
@@ -134,7 +134,7 @@ impl Coordinator {
         let producer = Producer::first(producer_id.ok_or(ErrorCode::CoordinatorLoadInProgress)?);
         let transaction = Transaction::new(now, producer, timeout_ms);
         self.transactions.insert(id.to_owned(), transaction);
-        Ok(Initialized::Granted(producer))
+        Ok(InitResult::Granted(producer))
     }
 
     fn add(
@@ -145,7 +145,7 @@ impl Coordinator {
         effects: &mut Vec<Effect>,
     ) {
         let id = &add.transactional_id;
-        match self.join(now, id, add) {
+        match self.add_partitions(now, id, add) {
             Ok(is_changed) => {
                 if is_changed {
                     self.write(id, effects);
@@ -157,7 +157,12 @@ impl Coordinator {
     }
 
     /// Adds the partitions and returns whether the state changed and must be written.
-    fn join(&mut self, now: Timestamp, id: &str, add: &AddPartitions) -> Result<bool, ErrorCode> {
+    fn add_partitions(
+        &mut self,
+        now: Timestamp,
+        id: &str,
+        add: &AddPartitions,
+    ) -> Result<bool, ErrorCode> {
         let transaction = self.transactions.get_mut(id);
         let transaction = transaction.ok_or(ErrorCode::InvalidProducerIdMapping)?;
         transaction.check_add_partitions(add.producer)?;
@@ -166,9 +171,9 @@ impl Coordinator {
         if bytes > self.settings.max_write_bytes {
             return Err(code_of_failed_write(ErrorCode::MessageTooLarge));
         }
-        let is_changed = transaction.join(now, &add.partitions);
+        let is_changed = transaction.add_partitions(now, &add.partitions);
         if let Some(timeout_at) = transaction.timeout_at() {
-            self.timers.opened(timeout_at);
+            self.timers.register_timeout(timeout_at);
         }
         Ok(is_changed)
     }

@@ -26,14 +26,14 @@ impl Transaction {
         flow: Flow,
         ids: &mut ProducerIds,
     ) -> Result<EndResult, ErrorCode> {
-        let decided = match flow {
+        let result = match flow {
             Flow::Tv1 => self.validate_tv1(producer, outcome)?,
             Flow::Tv2 => self.validate_tv2(producer, outcome)?,
         };
-        if decided == EndResult::Decided {
+        if result == EndResult::Decided {
             self.prepare(now, outcome, flow, Some(producer), ids)?;
         }
-        Ok(decided)
+        Ok(result)
     }
 
     /// Validates EndTxn in TV1. The epoch does not change, so only the state distinguishes a retry
@@ -120,14 +120,14 @@ impl Transaction {
             Outcome::Abort => TransactionState::PrepareAbort,
         };
         if self.partitions.is_empty() {
-            self.started = now;
+            self.started_at = now;
         }
-        (self.flow, self.updated) = (flow, now);
+        (self.flow, self.updated_at) = (flow, now);
         Ok(())
     }
 
     /// Removes a partition that has its marker or was deleted. Returns true if it was the last.
-    pub(crate) fn is_marked(&mut self, topic: &str, partition: u32) -> bool {
+    pub(crate) fn complete_partition(&mut self, topic: &str, partition: u32) -> bool {
         self.partitions.remove(topic, partition) && self.partitions.is_empty()
     }
 
@@ -149,6 +149,6 @@ impl Transaction {
         self.producer = self.successor();
         self.next_id = None;
         self.partitions = Partitions::EMPTY;
-        self.updated = now;
+        self.updated_at = now;
     }
 }

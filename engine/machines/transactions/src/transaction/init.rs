@@ -8,11 +8,11 @@ use crate::{Flow, Partitions, Producer, TransactionState};
 
 /// The result of InitProducerId.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Initialized {
+pub(crate) enum InitResult {
     /// The producer now owns the id.
     Granted(Producer),
     /// The open transaction must be aborted first.
-    Aborts,
+    Aborting,
 }
 
 impl Transaction {
@@ -29,7 +29,7 @@ impl Transaction {
         timeout_ms: u32,
         flow: Flow,
         ids: &mut ProducerIds,
-    ) -> Result<Initialized, ErrorCode> {
+    ) -> Result<InitResult, ErrorCode> {
         if self.is_pending() {
             return Err(ErrorCode::ConcurrentTransactions);
         }
@@ -38,7 +38,7 @@ impl Transaction {
                 return Err(ErrorCode::ProducerFenced);
             }
             self.abort(now, claimed, flow, ids)?;
-            return Ok(Initialized::Aborts);
+            return Ok(InitResult::Aborting);
         }
         let producer = match claimed {
             Some(claimed) if claimed == self.producer => self.next(ids)?,
@@ -52,9 +52,9 @@ impl Transaction {
         };
         self.state = TransactionState::Empty;
         (self.producer, self.last) = (producer, claimed);
-        (self.timeout_ms, self.updated) = (timeout_ms, now);
-        (self.partitions, self.started) = (Partitions::EMPTY, Timestamp::NONE);
-        Ok(Initialized::Granted(producer))
+        (self.timeout_ms, self.updated_at) = (timeout_ms, now);
+        (self.partitions, self.started_at) = (Partitions::EMPTY, Timestamp::NONE);
+        Ok(InitResult::Granted(producer))
     }
 
     /// Returns a new producer id and epoch that fences all earlier holders of this id.

@@ -21,13 +21,13 @@ impl Transaction {
 
     /// Adds partitions, after [`Transaction::check_add_partitions`]. Returns false if all were already
     /// present, so that nothing must be written.
-    pub(crate) fn join(&mut self, now: Timestamp, partitions: &Partitions) -> bool {
+    pub(crate) fn add_partitions(&mut self, now: Timestamp, partitions: &Partitions) -> bool {
         if partitions.is_empty() {
             return false;
         }
         if self.state != TransactionState::Ongoing {
             self.state = TransactionState::Ongoing;
-            self.started = now;
+            self.started_at = now;
             self.last = None;
         }
         let mut is_changed = false;
@@ -38,7 +38,7 @@ impl Transaction {
             is_changed |= self.partitions.insert(topic, partition);
         }
         if is_changed {
-            self.updated = now;
+            self.updated_at = now;
         }
         is_changed
     }

@@ -31,7 +31,7 @@ use millrace_model::coordinator::WriteId;
 use millrace_model::{ErrorCode, ProducerId, Timestamp};
 
 pub(crate) use end::EndResult;
-pub(crate) use init::Initialized;
+pub(crate) use init::InitResult;
 
 use crate::{
     DescribedTransaction, Flow, Partitions, Producer, TransactionRecord, TransactionState,
@@ -50,8 +50,8 @@ pub(crate) struct Transaction {
     flow: Flow,
     timeout_ms: u32,
     partitions: Partitions,
-    started: Timestamp,
-    updated: Timestamp,
+    started_at: Timestamp,
+    updated_at: Timestamp,
     /// The id's latest write, if it is not durable yet.
     pub(crate) write: Option<WriteId>,
     /// Whether marker sending has stopped because a leader knows a newer producer or coordinator.
@@ -69,8 +69,8 @@ impl Transaction {
             flow: Flow::Tv1,
             timeout_ms,
             partitions: Partitions::EMPTY,
-            started: Timestamp::NONE,
-            updated: now,
+            started_at: Timestamp::NONE,
+            updated_at: now,
             write: None,
             is_abandoned: false,
         }
@@ -90,8 +90,8 @@ impl Transaction {
             flow: value.flow,
             timeout_ms: u32::try_from(value.timeout_ms).unwrap_or(0),
             partitions: value.partitions,
-            started: value.started,
-            updated: value.updated,
+            started_at: value.started,
+            updated_at: value.updated,
             write: None,
             is_abandoned: false,
         }
@@ -108,8 +108,8 @@ impl Transaction {
             timeout_ms: i32::try_from(self.timeout_ms).unwrap_or(i32::MAX),
             state: self.state,
             partitions: self.partitions.clone(),
-            updated: self.updated,
-            started: self.started,
+            updated: self.updated_at,
+            started: self.started_at,
         };
         TransactionRecord {
             transactional_id: transactional_id.to_owned(),
@@ -142,11 +142,11 @@ impl Transaction {
     /// Returns whether a transition is in progress, so that another must be retried. A transition
     /// to a Complete state does not count, because later records are written after it.
     const fn is_pending(&self) -> bool {
-        let is_written = matches!(
+        let waits_for_write = matches!(
             self.state,
             TransactionState::Empty | TransactionState::Ongoing
         );
-        self.state.is_ending() || (is_written && self.write.is_some())
+        self.state.is_ending() || (waits_for_write && self.write.is_some())
     }
 
     /// Checks that this producer owns the id.
@@ -162,20 +162,20 @@ impl Transaction {
 
     /// Returns when the transaction times out, or `None` unless it is Ongoing.
     pub(crate) fn timeout_at(&self) -> Option<Timestamp> {
-        let at = self.started.0.saturating_add(self.timeout_ms.into());
+        let at = self.started_at.0.saturating_add(self.timeout_ms.into());
         (self.state == TransactionState::Ongoing).then_some(Timestamp(at))
     }
 
     /// Returns whether the id has no open transaction and has been unused for `expiration_ms`.
     pub(crate) fn is_expired(&self, now: Timestamp, expiration_ms: u64) -> bool {
-        let until = self.updated.0.saturating_add_unsigned(expiration_ms);
+        let until = self.updated_at.0.saturating_add_unsigned(expiration_ms);
         !self.state.is_open() && self.write.is_none() && until <= now.0
     }
 
     /// Returns how long the transaction has been open.
     pub(crate) fn open_ms(&self, now: Timestamp) -> Option<i64> {
-        let since = now.0.saturating_sub(self.started.0);
-        self.state.is_open().then_some(since)
+        let elapsed_ms = now.0.saturating_sub(self.started_at.0);
+        self.state.is_open().then_some(elapsed_ms)
     }
 
     pub(crate) fn describe(&self, transactional_id: &str) -> DescribedTransaction {
@@ -184,7 +184,7 @@ impl Transaction {
             state: self.state,
             producer: self.producer,
             timeout_ms: self.timeout_ms,
-            started: self.started,
+            started: self.started_at,
             partitions: self.partitions.clone(),
         }
     }

@@ -73,7 +73,7 @@ impl Client {
     }
 
     /// Returns the next request or a retry.
-    pub(crate) fn act(
+    pub(crate) fn next_request(
         &mut self,
         random: &mut fastrand::Rng,
         partitions: u32,
@@ -109,7 +109,7 @@ impl Client {
                     } else {
                         Outcome::Commit
                     });
-                    return self.act(random, partitions, ledger);
+                    return self.next_request(random, partitions, ledger);
                 };
                 if self.flow == Flow::Tv1 && !is_added {
                     return Some(Outgoing::Coordinator(Request::Add(AddPartitions {
@@ -158,7 +158,7 @@ impl Client {
         }
         match (&mut self.step, response) {
             (Step::Init, ProducerResponse::Coordinator(Response::Initialized(producer))) => {
-                self.take(producer, ledger);
+                self.adopt_producer(producer, ledger);
                 self.step = Step::Begin;
             }
             (Step::Write { is_added, .. }, ProducerResponse::Coordinator(Response::Added)) => {
@@ -171,7 +171,7 @@ impl Client {
                 },
                 ProducerResponse::Leader(Ok(())),
             ) => {
-                ledger.written(self.label);
+                ledger.record_write(self.label);
                 self.label.1 += 1;
                 remaining.pop();
                 *is_added = false;
@@ -182,10 +182,10 @@ impl Client {
             }
             (Step::End(outcome), ProducerResponse::Coordinator(Response::Ended(next))) => {
                 if *outcome == Outcome::Commit {
-                    ledger.committed(self.label.0);
+                    ledger.record_commit(self.label.0);
                 }
                 if self.flow == Flow::Tv2 {
-                    self.take(next, ledger);
+                    self.adopt_producer(next, ledger);
                 }
                 self.step = Step::Begin;
             }
@@ -196,14 +196,14 @@ impl Client {
                     "a successful response matches its request"
                 );
                 if matches!(step, Step::End(Outcome::Commit)) {
-                    ledger.rejected(self.label.0);
+                    ledger.record_rejection(self.label.0);
                 }
                 self.step = Step::Stopped;
             }
         }
     }
 
-    fn take(&mut self, producer: Producer, ledger: &mut Ledger) {
+    fn adopt_producer(&mut self, producer: Producer, ledger: &mut Ledger) {
         ledger.record_assignment(producer, self.name);
         self.producer = producer;
     }

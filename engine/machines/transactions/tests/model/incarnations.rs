@@ -47,8 +47,8 @@ impl World {
                 incarnation.waiting.insert(ticket, requester);
             }
             None => {
-                let moved = Response::Failed(ErrorCode::NotCoordinator);
-                return self.send(Event::Response(incarnation, requester, moved));
+                let response = Response::Failed(ErrorCode::NotCoordinator);
+                return self.send(Event::Response(incarnation, requester, response));
             }
         }
         self.handle_input(incarnation, Input::Request { ticket, request });
@@ -78,7 +78,7 @@ impl World {
                 let result = match response {
                     Response::Failed(ErrorCode::ConcurrentTransactions) if tries < 5 => {
                         let tries = tries + 1;
-                        return self.send_client_request(Requester::Leader {
+                        return self.send_leader_request(Requester::Leader {
                             partition,
                             guard,
                             batch,
@@ -98,7 +98,7 @@ impl World {
                 };
                 self.trace
                     .push(format!("{} {at}: {batch:?} {result:?}", self.now));
-                self.send(Event::Produced {
+                self.send(Event::ProduceResponse {
                     at,
                     attempt,
                     result,
@@ -108,7 +108,7 @@ impl World {
     }
 
     /// Completes a write, unless another coordinator has taken over.
-    pub(super) fn written(&mut self, number: u64, write: WriteId) {
+    pub(super) fn complete_write(&mut self, number: u64, write: WriteId) {
         let is_current = number == self.current;
         let Some(incarnation) = self
             .incarnations

@@ -31,7 +31,7 @@ impl Ledger {
         label
     }
 
-    pub(crate) fn written(&mut self, record: RecordId) {
+    pub(crate) fn record_write(&mut self, record: RecordId) {
         self.expectation(record.0).written.insert(record);
     }
 
@@ -39,11 +39,11 @@ impl Ledger {
         self.expectation(label).commits += 1;
     }
 
-    pub(crate) fn committed(&mut self, label: u64) {
+    pub(crate) fn record_commit(&mut self, label: u64) {
         self.expectation(label).is_committed = true;
     }
 
-    pub(crate) fn rejected(&mut self, label: u64) {
+    pub(crate) fn record_rejection(&mut self, label: u64) {
         self.expectation(label).is_rejected = true;
     }
 

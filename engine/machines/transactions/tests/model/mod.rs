@@ -33,9 +33,9 @@ const SEEDS: u64 = 24;
 const ROUNDS: usize = 3;
 const STEPS: usize = 6_000;
 
-struct Printed(World);
+struct TraceOnPanic(World);
 
-impl Drop for Printed {
+impl Drop for TraceOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() && std::env::var_os("MODEL_TRACE").is_some() {
             self.0.trace.iter().for_each(|line| println!("{line}"));
@@ -43,8 +43,8 @@ impl Drop for Printed {
     }
 }
 
-fn run(seed: u64) -> Printed {
-    let mut world = Printed(World::new(seed));
+fn run(seed: u64) -> TraceOnPanic {
+    let mut world = TraceOnPanic(World::new(seed));
     for _ in 0..ROUNDS {
         for _ in 0..STEPS {
             world.0.step();
@@ -95,8 +95,8 @@ fn planted_faults_are_detected() {
         Planted::EpochNotCompared,
     ] {
         plant(Some(fault));
-        let is_noticed = (0..SEEDS).any(|seed| std::panic::catch_unwind(|| run(seed)).is_err());
+        let is_detected = (0..SEEDS).any(|seed| std::panic::catch_unwind(|| run(seed)).is_err());
         plant(None);
-        assert!(is_noticed, "{fault:?}");
+        assert!(is_detected, "{fault:?}");
     }
 }

@@ -93,7 +93,7 @@ impl Partition {
         Ok(())
     }
 
-    pub(crate) fn mark(&mut self, marker: &Marker) -> ErrorCode {
+    pub(crate) fn append_marker(&mut self, marker: &Marker) -> ErrorCode {
         let (id, epoch) = (marker.producer.id.0, marker.producer.epoch.0);
         let state = self.producers.entry(id).or_insert(ProducerState {
             epoch: -1,
@@ -101,11 +101,11 @@ impl Partition {
             is_open: false,
             guard: None,
         });
-        let is_right = match marker.flow {
+        let is_valid_epoch = match marker.flow {
             Flow::Tv1 => epoch >= state.epoch,
             Flow::Tv2 => epoch > state.epoch || (epoch == state.epoch && !state.is_open),
         };
-        if !is_right {
+        if !is_valid_epoch {
             return ErrorCode::InvalidProducerEpoch;
         }
         if marker.coordinator_epoch.0 < state.coordinator_epoch {

@@ -53,7 +53,7 @@ pub(super) enum Event {
         at: usize,
         attempt: u64,
     },
-    Produced {
+    ProduceResponse {
         at: usize,
         attempt: u64,
         result: Result<(), ErrorCode>,
@@ -181,7 +181,7 @@ impl World {
 
     fn handle_event(&mut self, event: Event) {
         match event {
-            Event::ClientStep(at) => self.act(at),
+            Event::ClientStep(at) => self.step_client(at),
             Event::RequestTimeout { at, attempt } => {
                 let client = &mut self.clients[at];
                 if client.is_waiting && client.attempt == attempt {
@@ -205,14 +205,14 @@ impl World {
                     self.produce(partition, batch, at, attempt);
                 }
             }
-            Event::Produced {
+            Event::ProduceResponse {
                 at,
                 attempt,
                 result,
             } => self.send_response(at, attempt, ProducerResponse::Leader(result)),
-            Event::Written(incarnation, write) => self.written(incarnation, write),
+            Event::Written(incarnation, write) => self.complete_write(incarnation, write),
             Event::WriteMarkers(incarnation, broker, marker) => {
-                self.mark(incarnation, broker, &marker)
+                self.write_marker(incarnation, broker, &marker)
             }
             Event::MarkerResponse(incarnation, marker, codes) => {
                 self.handle_input(incarnation, Input::MarkerResponse { marker, codes });
@@ -255,7 +255,7 @@ impl World {
         self.schedule_after(1..50, Event::ClientStep(name));
     }
 
-    fn act(&mut self, at: usize) {
+    fn step_client(&mut self, at: usize) {
         let client = &mut self.clients[at];
         if client.is_waiting {
             return;
@@ -264,7 +264,7 @@ impl World {
         if !self.is_fault_free && self.random.u32(..400) == 0 {
             return self.schedule_after(TIMEOUT_MS..2 * TIMEOUT_MS, Event::ClientStep(at));
         }
-        let outgoing = client.act(&mut self.random, PARTITIONS, &mut self.ledger);
+        let outgoing = client.next_request(&mut self.random, PARTITIONS, &mut self.ledger);
         let Some(outgoing) = outgoing else {
             return;
         };
@@ -312,12 +312,12 @@ impl World {
 
     fn produce(&mut self, partition: u32, batch: Batch, at: usize, attempt: u64) {
         match self.partitions[partition as usize].begin(&batch) {
-            WriteStart::Completed(result) => self.send(Event::Produced {
+            WriteStart::Completed(result) => self.send(Event::ProduceResponse {
                 at,
                 attempt,
                 result,
             }),
-            WriteStart::NeedsVerification(guard) => self.send_client_request(Requester::Leader {
+            WriteStart::NeedsVerification(guard) => self.send_leader_request(Requester::Leader {
                 partition,
                 guard,
                 batch,
@@ -328,7 +328,7 @@ impl World {
         }
     }
 
-    pub(super) fn send_client_request(&mut self, requester: Requester) {
+    pub(super) fn send_leader_request(&mut self, requester: Requester) {
         let Requester::Leader {
             partition, batch, ..
         } = &requester
@@ -348,7 +348,7 @@ impl World {
         self.send(Event::Request(incarnation, requester, request));
     }
 
-    fn mark(&mut self, incarnation: u64, broker: BrokerId, marker: &Marker) {
+    fn write_marker(&mut self, incarnation: u64, broker: BrokerId, marker: &Marker) {
         let mut codes = Vec::new();
         for (_, partition) in marker.partitions.iter() {
             let is_leader =
@@ -363,7 +363,7 @@ impl World {
             codes.push(match fault {
                 _ if !is_leader => ErrorCode::NotLeaderOrFollower,
                 Some(fault) => fault,
-                None => self.partitions[partition as usize].mark(marker),
+                None => self.partitions[partition as usize].append_marker(marker),
             });
         }
         self.trace

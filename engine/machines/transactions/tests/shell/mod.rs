@@ -1,4 +1,4 @@
-//! A driver without disks or sockets: the log, writes and markers in flight, and tickets. Each
+//! A shell without disks or sockets: the log, writes and markers in flight, and tickets. Each
 //! effect adds a line to its trace.
 
 pub(crate) mod show;
@@ -140,7 +140,7 @@ impl Shell {
     }
 
     /// Marks this write and all earlier ones as durable.
-    pub(crate) fn written(&mut self, write: WriteId) {
+    pub(crate) fn complete_write(&mut self, write: WriteId) {
         self.make_durable(write);
         self.handle_input(Input::Written(write));
     }
@@ -161,7 +161,7 @@ impl Shell {
     /// Fails over to a coordinator that has only the durable log.
     pub(crate) fn fail_over(&mut self) {
         self.epoch += 1;
-        self.coordinator = replayed(&self.settings, self.epoch, &self.log);
+        self.coordinator = replay(&self.settings, self.epoch, &self.log);
         self.in_flight.clear();
         self.markers.clear();
         (self.wake_at, self.has_failed) = (None, false);
@@ -189,9 +189,9 @@ impl Shell {
             records.collect()
         };
         let in_memory = decoded(&self.coordinator);
-        let from_log = replayed(&self.settings, 0, &log);
+        let from_log = replay(&self.settings, 0, &log);
         assert_eq!(decoded(&from_log), in_memory, "from the log");
-        let from_snapshot = replayed(&self.settings, 0, &self.coordinator.snapshot());
+        let from_snapshot = replay(&self.settings, 0, &self.coordinator.snapshot());
         assert_eq!(decoded(&from_snapshot), in_memory, "from a snapshot");
     }
 
@@ -224,7 +224,7 @@ impl Shell {
                     self.markers.extend(markers);
                 }
                 Effect::SendMarkers { markers, .. } => {
-                    inputs.extend(markers.iter().map(is_written))
+                    inputs.extend(markers.iter().map(marker_success))
                 }
                 Effect::AllocateProducerIds if self.has_ids => {
                     let (first, count) = (ProducerId(self.next_id), 1_000);
@@ -252,7 +252,7 @@ impl Shell {
     }
 }
 
-fn is_written(marker: &Marker) -> Input {
+fn marker_success(marker: &Marker) -> Input {
     let codes = marker.partitions.iter().map(|_| ErrorCode::None);
     Input::MarkerResponse {
         marker: marker.id,
@@ -260,7 +260,7 @@ fn is_written(marker: &Marker) -> Input {
     }
 }
 
-pub(crate) fn replayed(settings: &TransactionSettings, epoch: u32, log: &[Record]) -> Coordinator {
+pub(crate) fn replay(settings: &TransactionSettings, epoch: u32, log: &[Record]) -> Coordinator {
     let mut coordinator = Coordinator::new(settings.clone(), LeaderEpoch(epoch));
     for record in log {
         let value = record.value.as_deref();
@@ -285,14 +285,18 @@ pub(crate) fn init(id: &str, producer: Producer) -> Request {
 }
 
 /// Sends InitProducerId for a new or known id and returns the producer.
-pub(crate) fn initialized(shell: &mut Shell, id: &str, claimed: Producer) -> Producer {
+pub(crate) fn init_producer(shell: &mut Shell, id: &str, claimed: Producer) -> Producer {
     match shell.call(init(id, claimed)) {
         Response::Initialized(producer) => producer,
         other => panic!("{other:?}"),
     }
 }
 
-pub(crate) fn join(id: &str, producer: Producer, partitions: &[(&str, u32)]) -> AddPartitions {
+pub(crate) fn add_partitions(
+    id: &str,
+    producer: Producer,
+    partitions: &[(&str, u32)],
+) -> AddPartitions {
     AddPartitions {
         transactional_id: id.to_owned(),
         producer,

@@ -21,8 +21,8 @@ use std::rc::Rc;
 
 use futures_lite::future::{or, pending};
 use millrace_groups::{
-    Client, Coordinator as Machinery, Effect as GroupEffect, Failure, Input, ListedGroup, Request,
-    Response, TransactionalCommit,
+    Client, Coordinator as StateMachine, Effect as GroupEffect, Failure, Input, ListedGroup,
+    Request, Response, TransactionalCommit,
 };
 use millrace_model::coordinator::{LogBatch, RecordError, Ticket};
 use millrace_model::{
@@ -35,7 +35,7 @@ use millrace_runtime::across;
 use millrace_shard::metrics::Counter;
 use millrace_shard::partition::PartitionLog;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::dynamic::of_groups;
+use millrace_shard::shard::dynamic::group_overrides;
 use millrace_storage::Guard;
 
 use super::coordinator::Coordinator;
@@ -49,14 +49,14 @@ pub use report::report;
 use topics_image::Images;
 
 /// The state machine for the groups of one `__consumer_offsets` partition.
-pub struct GroupMachine(Machinery);
+pub struct GroupMachine(StateMachine);
 
 /// The state shared by a shard's group coordinators.
 #[derive(Default)]
 pub struct Shared {
     images: Images,
     /// Whether logs are being opened so that [`report`] can read their high watermarks.
-    opens_logs: Cell<bool>,
+    is_opening_logs: Cell<bool>,
 }
 
 impl Machine for GroupMachine {
@@ -85,7 +85,7 @@ impl Machine for GroupMachine {
 
     fn new(shard: &Rc<Shard>, _: LeaderEpoch) -> Self {
         let settings = shard.config().group_settings();
-        Self(Machinery::new(settings, millrace_runtime::random()))
+        Self(StateMachine::new(settings, millrace_runtime::random()))
     }
 
     fn replay(&mut self, entry: &ReplayEntry<'_>) -> Result<(), RecordError> {
@@ -119,7 +119,7 @@ impl Machine for GroupMachine {
     fn loaded(&mut self, shard: &Rc<Shard>, now: Timestamp, effects: &mut Vec<GroupEffect>) {
         let image = images(shard).image(shard);
         // The settings may have changed during the load.
-        let overrides = of_groups(&shard.metadata().cluster());
+        let overrides = group_overrides(&shard.metadata().cluster());
         self.0
             .configure(shard.config().group_settings(), &overrides);
         self.0.set_placement(share::placement(shard));
@@ -152,7 +152,7 @@ impl Machine for GroupMachine {
         }
     }
 
-    fn sort(effect: GroupEffect) -> Effect<Self> {
+    fn to_shell_effect(effect: GroupEffect) -> Effect<Self> {
         match effect {
             GroupEffect::Append { write, batch } => Effect::Append { write, batch },
             GroupEffect::Respond { ticket, response } => Effect::Respond { ticket, response },
@@ -161,7 +161,7 @@ impl Machine for GroupMachine {
         }
     }
 
-    fn moved() -> Response {
+    fn not_coordinator() -> Response {
         not_coordinator()
     }
 
@@ -225,7 +225,7 @@ impl Machine for GroupMachine {
 
     /// Applies changed broker-wide or per-group settings.
     fn configured(coordinators: &Coordinators<Self>, shard: &Rc<Shard>) {
-        let overrides = of_groups(&shard.metadata().cluster());
+        let overrides = group_overrides(&shard.metadata().cluster());
         for coordinator in coordinators.all_loaded() {
             let settings = shard.config().group_settings();
             coordinator.machine(|machine| machine.0.configure(settings, &overrides));
@@ -271,7 +271,7 @@ pub(super) async fn end_transaction(
     flow: TransactionFlow,
 ) -> ErrorCode {
     let coordinators = shard.coordinators::<GroupMachine>();
-    let coordinator = match coordinators.loaded(shard, log).await {
+    let coordinator = match coordinators.get_or_load(shard, log).await {
         Ok(coordinator) if coordinator.epoch() != epoch => return ErrorCode::NotLeaderOrFollower,
         Ok(coordinator) => coordinator,
         Err(rejection) => return rejection.code,
@@ -301,17 +301,17 @@ impl<'a> Groups<'a> {
         self.call_with(client, request, None).await
     }
 
-    /// Like [`Groups::call`], for a response that may be held. The hold ends when `enough`
+    /// Like [`Groups::call`], for a response that may be held. The hold ends when `hold_end`
     /// resolves.
     pub async fn call_until(
         self,
         client: Client,
         request: Request,
-        enough: impl Future<Output = ()>,
+        hold_end: impl Future<Output = ()>,
     ) -> Response {
         let (release, released) = flume::bounded(1);
         let release_hold = async move {
-            enough.await;
+            hold_end.await;
             // The coordinator may have responded already, or be gone.
             let _ = release.try_send(ReleaseSignal);
             pending().await
@@ -336,11 +336,11 @@ impl<'a> Groups<'a> {
         {
             return failure;
         }
-        let response = match group_of(&request) {
+        let lookup = match group_of(&request) {
             None => return self.list().await,
             Some(group) => self.log_of(group).await,
         };
-        let log = match response {
+        let log = match lookup {
             Ok(log) => log,
             Err(rejection) => return failed(rejection),
         };
@@ -351,16 +351,16 @@ impl<'a> Groups<'a> {
         // Never carries a message. It disconnects when the requester goes away.
         let (alive, caller_alive) = flume::bounded::<Infallible>(0);
         let query = async move |owner: Rc<Shard>| {
-            let response = handle_locally(&owner, log, client, request, released);
+            let lookup = handle_locally(&owner, log, client, request, released);
             let caller_dropped = async {
                 let _ = across(caller_alive.recv_async()).await;
                 not_coordinator()
             };
-            or(response, caller_dropped).await
+            or(lookup, caller_dropped).await
         };
-        let response = self.shard.on(owner, query).await;
+        let lookup = self.shard.on(owner, query).await;
         drop(alive);
-        response.unwrap_or_else(failed)
+        lookup.unwrap_or_else(failed)
     }
 
     /// Commits offsets in a producer's transaction. The first commit must be admitted by the
@@ -432,7 +432,7 @@ async fn commit_locally(
     commit: TransactionalCommit,
 ) -> Response {
     let coordinators = shard.coordinators::<GroupMachine>();
-    let coordinator = match coordinators.loaded(shard, log).await {
+    let coordinator = match coordinators.get_or_load(shard, log).await {
         Ok(coordinator) => coordinator,
         Err(rejection) => return failed(rejection),
     };
@@ -472,7 +472,7 @@ async fn handle_locally(
 ) -> Response {
     let coordinator = match shard
         .coordinators::<GroupMachine>()
-        .loaded(shard, log)
+        .get_or_load(shard, log)
         .await
     {
         Ok(coordinator) => coordinator,

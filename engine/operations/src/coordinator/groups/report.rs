@@ -50,8 +50,8 @@ pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
 pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
     let mut merged = LocalGroups::default();
     let collect_local = async |shard: Rc<Shard>| local_groups(&shard).await;
-    for of_one in shard.on_all(collect_local).await {
-        merged.add(of_one?);
+    for shard_groups in shard.on_all(collect_local).await {
+        merged.add(shard_groups?);
     }
     let states = merged.states.into_iter();
     let states = states.map(|((group_type, state), (groups, members))| GroupsInState {
@@ -230,7 +230,7 @@ fn local_ends(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
         && !shard
             .coordinators::<GroupMachine>()
             .shared
-            .opens_logs
+            .is_opening_logs
             .replace(true)
     {
         let opener = Rc::clone(shard);
@@ -242,7 +242,7 @@ fn local_ends(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
             opener
                 .coordinators::<GroupMachine>()
                 .shared
-                .opens_logs
+                .is_opening_logs
                 .set(false);
         });
     }

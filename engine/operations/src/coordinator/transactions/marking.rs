@@ -66,7 +66,7 @@ impl PendingMarker {
 type Key = (LogId, (i64, i16), i32, bool);
 
 /// The index of a marker in the request, and of a partition within the marker.
-type At = (usize, usize);
+type MarkerPosition = (usize, usize);
 
 fn is_read_only(shard: &Shard, log: LogId) -> bool {
     let cluster = shard.metadata().cluster();
@@ -82,33 +82,33 @@ pub async fn write_markers(
     markers: Vec<MarkerToWrite>,
 ) -> Vec<Vec<ErrorCode>> {
     let mut codes: Vec<Vec<ErrorCode>> = Vec::with_capacity(markers.len());
-    let mut of_owner: BTreeMap<ShardId, Vec<(At, PendingMarker)>> = BTreeMap::new();
+    let mut by_owner: BTreeMap<ShardId, Vec<(MarkerPosition, PendingMarker)>> = BTreeMap::new();
     for (at, to_write) in markers.iter().enumerate() {
         let (marker, flow) = marker_of(to_write);
-        let mut group_writes = Vec::new();
+        let mut marker_codes = Vec::new();
         for topic in &to_write.partitions {
             for partition in &topic.partitions {
                 match locate(shard, &topic.topic, *partition) {
-                    Some(log) if is_read_only(shard, log) => group_writes.push(match origin {
+                    Some(log) if is_read_only(shard, log) => marker_codes.push(match origin {
                         // The transaction wrote to an earlier topic of this name.
                         MarkerOrigin::Coordinator => ErrorCode::None,
                         MarkerOrigin::Administrator => ErrorCode::PolicyViolation,
                     }),
                     Some(log) => {
                         let log = shard.metadata().log_for_producers(log);
-                        let ending = PendingMarker { log, marker, flow };
-                        let of_owner = of_owner.entry(shard.owner(log)).or_default();
-                        of_owner.push(((at, group_writes.len()), ending));
-                        group_writes.push(ErrorCode::NotLeaderOrFollower);
+                        let pending = PendingMarker { log, marker, flow };
+                        let by_owner = by_owner.entry(shard.owner(log)).or_default();
+                        by_owner.push(((at, marker_codes.len()), pending));
+                        marker_codes.push(ErrorCode::NotLeaderOrFollower);
                     }
-                    None => group_writes.push(ErrorCode::UnknownTopicOrPartition),
+                    None => marker_codes.push(ErrorCode::UnknownTopicOrPartition),
                 }
             }
         }
-        codes.push(group_writes);
+        codes.push(marker_codes);
     }
     let codes = RefCell::new(codes);
-    let writes = of_owner.into_iter().map(|(owner, pending_markers)| {
+    let writes = by_owner.into_iter().map(|(owner, pending_markers)| {
         let codes = &codes;
         async move {
             let (positions, pending_markers): (Vec<_>, Vec<_>) =
@@ -161,7 +161,10 @@ async fn write_locally(
     origin: MarkerOrigin,
     markers: Vec<PendingMarker>,
 ) -> Vec<ErrorCode> {
-    let writes: Vec<MarkerWrite> = markers.iter().map(|ending| begin(&shard, ending)).collect();
+    let writes: Vec<MarkerWrite> = markers
+        .iter()
+        .map(|pending| begin(&shard, pending))
+        .collect();
     let is_awaited = |writes: &&MarkerWrite| writes.is_new || origin == MarkerOrigin::Administrator;
     let all_written = async {
         for MarkerWrite { marker, .. } in writes.iter().filter(is_awaited) {
@@ -184,36 +187,39 @@ struct MarkerWrite {
     is_new: bool,
 }
 
-fn begin(shard: &Rc<Shard>, ending: &PendingMarker) -> MarkerWrite {
-    let all = &shard.coordinators::<TransactionMachine>().shared.in_flight;
-    if let Some(marker) = all.0.borrow().get(&ending.key()) {
+fn begin(shard: &Rc<Shard>, pending: &PendingMarker) -> MarkerWrite {
+    let in_flight_markers = &shard.coordinators::<TransactionMachine>().shared.in_flight;
+    if let Some(marker) = in_flight_markers.0.borrow().get(&pending.key()) {
         return MarkerWrite {
             marker: Rc::clone(marker),
             is_new: false,
         };
     }
     let marker = Rc::new_cyclic(|weak_self| InFlightMarker {
-        pending: *ending,
+        pending: *pending,
         // In a later epoch it could follow newer records and end the wrong transaction.
-        epoch: shard.leader_epoch(ending.log),
+        epoch: shard.leader_epoch(pending.log),
         shard: Rc::downgrade(shard),
         weak_self: Weak::clone(weak_self),
         result: Signal::default(),
     });
-    all.0.borrow_mut().insert(ending.key(), Rc::clone(&marker));
-    let is_of_groups = {
+    in_flight_markers
+        .0
+        .borrow_mut()
+        .insert(pending.key(), Rc::clone(&marker));
+    let is_offsets_topic = {
         let cluster = shard.metadata().cluster();
         let offsets = cluster.topic_by_name(GROUP_OFFSETS_TOPIC);
-        offsets.is_some_and(|topic| topic.id == ending.log.topic)
+        offsets.is_some_and(|topic| topic.id == pending.log.topic)
     };
-    match shard.open_partition(ending.log) {
-        Some(partition) if !is_of_groups => marker.append(&partition),
+    match shard.open_partition(pending.log) {
+        Some(partition) if !is_offsets_topic => marker.append(&partition),
         _ => {
-            let (task, in_flight) = (Rc::clone(shard), Rc::clone(&marker));
+            let (task_shard, in_flight) = (Rc::clone(shard), Rc::clone(&marker));
             shard.spawn(async move {
-                match is_of_groups {
-                    true => in_flight.write_group_marker(&task).await,
-                    false => in_flight.open(&task).await,
+                match is_offsets_topic {
+                    true => in_flight.write_group_marker(&task_shard).await,
+                    false => in_flight.open_and_append(&task_shard).await,
                 }
             });
         }
@@ -238,7 +244,7 @@ struct InFlightMarker {
 
 impl InFlightMarker {
     /// Opens the partition and appends the marker.
-    async fn open(&self, shard: &Rc<Shard>) {
+    async fn open_and_append(&self, shard: &Rc<Shard>) {
         match shard.partition(self.pending.log).await {
             Ok(partition)
                 if partition
@@ -247,15 +253,15 @@ impl InFlightMarker {
             {
                 self.append(&partition);
             }
-            Ok(_) => self.end(ErrorCode::NotLeaderOrFollower),
-            Err(rejection) => self.end(rejection.code),
+            Ok(_) => self.complete(ErrorCode::NotLeaderOrFollower),
+            Err(rejection) => self.complete(rejection.code),
         }
     }
 
     /// Writes the marker through the group coordinator, which must apply it to its pending offsets.
     async fn write_group_marker(&self, shard: &Rc<Shard>) {
         let PendingMarker { log, marker, flow } = self.pending;
-        self.end(groups::end_transaction(shard, log, self.epoch, marker, flow).await);
+        self.complete(groups::end_transaction(shard, log, self.epoch, marker, flow).await);
     }
 
     fn append(&self, partition: &Rc<Partition>) {
@@ -269,7 +275,7 @@ impl InFlightMarker {
             growth: None,
             reception: Reception::default(),
             received_at: now,
-            turn: now,
+            dequeued_at: now,
             completion: this,
             slot: LaneSlot(0),
             acks: match is_planted(Planted::HastyMarker) {
@@ -279,11 +285,11 @@ impl InFlightMarker {
         };
         if let Err(rejection) = partition.append(produced) {
             millrace_log::debug!(partition = partition.name(), refusal = %rejection, "a transaction marker was rejected");
-            self.end(rejection.code);
+            self.complete(rejection.code);
         }
     }
 
-    fn end(&self, code: ErrorCode) {
+    fn complete(&self, code: ErrorCode) {
         if let Some(shard) = self.shard.upgrade() {
             let in_flight = &shard.coordinators::<TransactionMachine>().shared.in_flight;
             in_flight.0.borrow_mut().remove(&self.pending.key());
@@ -300,9 +306,9 @@ impl Settle for InFlightMarker {
         let is_cached = |partition: &Rc<Partition>| partition.log().settings().write_caching;
         let (Some(partition), Some(this)) = (partition.filter(is_cached), self.weak_self.upgrade())
         else {
-            return self.end(code);
+            return self.complete(code);
         };
-        let flush = async move { this.end(make_durable(&partition).await) };
+        let flush = async move { this.complete(make_durable(&partition).await) };
         spawn(Class::Foreground, flush).detach();
     }
 }

@@ -31,7 +31,7 @@ use millrace_runtime::sleep;
 use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
 use millrace_transactions::{
-    Coordinator as Machinery, Effect as TransactionEffect, Input, Leader, Marker, Response,
+    Coordinator as StateMachine, Effect as TransactionEffect, Input, Leader, Marker, Response,
     TransactionSettings, TransactionVersion,
 };
 
@@ -50,7 +50,7 @@ use senders::Senders;
 const ID_ALLOCATION_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The state machine for the transactional ids of one `__transaction_state` partition.
-pub struct TransactionMachine(Machinery);
+pub struct TransactionMachine(StateMachine);
 
 /// The state shared by a shard's transaction coordinators.
 #[derive(Default)]
@@ -100,7 +100,7 @@ impl Machine for TransactionMachine {
     };
 
     fn new(shard: &Rc<Shard>, epoch: LeaderEpoch) -> Self {
-        Self(Machinery::new(settings(shard), epoch))
+        Self(StateMachine::new(settings(shard), epoch))
     }
 
     fn replay(&mut self, entry: &ReplayEntry<'_>) -> Result<(), RecordError> {
@@ -143,7 +143,7 @@ impl Machine for TransactionMachine {
         }
     }
 
-    fn sort(effect: TransactionEffect) -> Effect<Self> {
+    fn to_shell_effect(effect: TransactionEffect) -> Effect<Self> {
         match effect {
             TransactionEffect::Append { write, records } => Effect::Append {
                 write,
@@ -170,7 +170,7 @@ impl Machine for TransactionMachine {
         }
     }
 
-    fn moved() -> Response {
+    fn not_coordinator() -> Response {
         Response::Failed(ErrorCode::NotCoordinator)
     }
 
@@ -202,9 +202,9 @@ impl Machine for TransactionMachine {
         }
     }
 
-    async fn quiesced(shard: &Rc<Shard>, log: LogId, epoch: LeaderEpoch) {
+    async fn wait_for_predecessor(shard: &Rc<Shard>, log: LogId, epoch: LeaderEpoch) {
         let senders = &shard.coordinators::<Self>().shared.senders;
-        senders.quiesced((log, epoch)).await;
+        senders.wait_until_answered((log, epoch)).await;
     }
 
     fn cluster_changed(coordinators: &Coordinators<Self>, shard: &Rc<Shard>, changes: &[Changed]) {
@@ -216,16 +216,16 @@ impl Machine for TransactionMachine {
         // logs.
         let is_enabled = shard.metadata().cluster().feature_level() >= TRANSACTIONS;
         if is_enabled && !coordinators.shared.layout.is_marked() {
-            let task = Rc::clone(shard);
-            shard.spawn_background(async move { drop(layout::mark(&task).await) });
+            let task_shard = Rc::clone(shard);
+            shard.spawn_background(async move { drop(layout::mark(&task_shard).await) });
         }
-        let are_leaders_others = changes.iter().any(|change| {
+        let have_leaders_changed = changes.iter().any(|change| {
             matches!(
                 change,
                 Changed::Partition { .. } | Changed::TopicDeleted { .. }
             )
         });
-        if are_leaders_others {
+        if have_leaders_changed {
             for coordinator in coordinators.all_loaded() {
                 coordinator.feed(Input::LeadersChanged);
             }
@@ -249,8 +249,8 @@ pub fn transaction_version(cluster: &Cluster) -> Option<TransactionVersion> {
     let level = cluster.feature_level().max(TRANSACTIONS);
     cluster.check_feature_level(level).ok()?;
     let settings = cluster.named_configs(&NamedOwner::all_brokers());
-    let set = settings.iter().find(|it| it.name == TRANSACTION_VERSION);
-    Some(match set.map(|it| it.value.as_str()) {
+    let setting = settings.iter().find(|it| it.name == TRANSACTION_VERSION);
+    Some(match setting.map(|it| it.value.as_str()) {
         Some("0") => TransactionVersion::Tv0,
         Some("1") => TransactionVersion::Tv1,
         _ => TransactionVersion::Tv2,
@@ -284,9 +284,9 @@ fn leader(cluster: &Cluster, topic: &str, partition: u32) -> Leader {
 
 fn allocate_producer_ids(coordinator: &Rc<Coordinator<TransactionMachine>>, shard: &Rc<Shard>) {
     let coordinator = Rc::downgrade(coordinator);
-    let task = Rc::clone(shard);
+    let task_shard = Rc::clone(shard);
     shard.spawn(async move {
-        let (first, count) = match task.producer_id_block().await {
+        let (first, count) = match task_shard.producer_id_block().await {
             Ok(block) => block,
             Err(rejection) => {
                 millrace_log::debug!(refusal = %rejection, "the transaction coordinator cannot allocate producer ids");

@@ -51,7 +51,7 @@ impl<'a> Transactions<'a> {
     /// # Errors
     /// No coordinator is available, or a broker of the cluster does not support transactions yet.
     pub async fn coordinator_of(self, id: &str) -> Result<BrokerId, Rejection> {
-        let log = self.begin(id).await?;
+        let log = self.find_or_create_log(id).await?;
         let missing = || {
             let message = "the transaction coordinator's partition currently has no leader";
             Rejection::new(ErrorCode::CoordinatorNotAvailable, message)
@@ -63,7 +63,7 @@ impl<'a> Transactions<'a> {
     /// Sends a request to its coordinator, which must be on this broker.
     pub async fn call_local(self, request: Request) -> Response {
         let log = match (&request, request.transactional_id()) {
-            (Request::Init(_), Some(id)) => self.begin(id).await,
+            (Request::Init(_), Some(id)) => self.find_or_create_log(id).await,
             (Request::Describe { .. }, Some(id)) => self.log_of(id, ClientKind::Observer),
             (_, Some(id)) => self.log_of(id, ClientKind::Producer),
             (_, None) => {
@@ -84,9 +84,9 @@ impl<'a> Transactions<'a> {
         let until = millrace_runtime::now() + PRODUCER_ID_TIMEOUT;
         loop {
             let response = self.call_log(log, request.clone()).await?;
-            let is_early = matches!(request, Request::Init(_))
+            let lacks_producer_ids = matches!(request, Request::Init(_))
                 && response == Response::Failed(ErrorCode::CoordinatorLoadInProgress);
-            if !is_early || millrace_runtime::now() >= until {
+            if !lacks_producer_ids || millrace_runtime::now() >= until {
                 return Ok(response);
             }
             sleep(PRODUCER_ID_BACKOFF).await;
@@ -112,7 +112,7 @@ impl<'a> Transactions<'a> {
             }
         };
         let log = match request {
-            TransactionRequest::Begin { .. } => self.begin(id).await,
+            TransactionRequest::Begin { .. } => self.find_or_create_log(id).await,
             TransactionRequest::Describe { .. } => self.log_of(id, ClientKind::Observer),
             _ => self.log_of(id, ClientKind::Producer),
         }?;
@@ -151,12 +151,12 @@ impl<'a> Transactions<'a> {
         self.shard.metadata().leading_epoch(log)?;
         let query = async move |shard: Rc<Shard>| {
             let coordinators = shard.coordinators::<TransactionMachine>();
-            let coordinator = coordinators.loaded(&shard, log).await?;
+            let coordinator = coordinators.get_or_load(&shard, log).await?;
             let response = coordinator
                 .call(|ticket| Input::Request { ticket, request })
                 .await;
             if is_from_memory(&response) && !shard.is_still_leader(coordinator.partition()).await {
-                return Ok(TransactionMachine::moved());
+                return Ok(TransactionMachine::not_coordinator());
             }
             Ok(response)
         };
@@ -204,7 +204,7 @@ impl<'a> Transactions<'a> {
     }
 
     /// Returns the coordinator's log, creating the transaction topic on first use.
-    async fn begin(self, id: &str) -> Result<LogId, Rejection> {
+    async fn find_or_create_log(self, id: &str) -> Result<LogId, Rejection> {
         self.shard.require_feature_level(TRANSACTIONS).await?;
         let topic = TransactionMachine::TOPIC.find_or_create(self.shard).await?;
         Ok(topic.log_of(id))

@@ -35,7 +35,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Delay after a request with an unknown outcome. By then, a live broker has read it and written
 /// whatever it will write.
-const QUIESCED_AFTER: Duration = Duration::from_secs(1);
+const UNKNOWN_OUTCOME_DELAY: Duration = Duration::from_secs(1);
 
 /// A shard's outgoing marker queues, one per broker.
 #[derive(Default)]
@@ -57,7 +57,7 @@ struct Queue {
 
 struct Outgoing {
     coordinator: Weak<Coordinator<TransactionMachine>>,
-    of: Leadership,
+    leadership: Leadership,
     marker: Marker,
 }
 
@@ -75,22 +75,22 @@ impl Senders {
         let queue = Rc::clone(self.queues.borrow_mut().entry(to).or_default());
         let outgoing = markers.into_iter().map(|marker| Outgoing {
             coordinator: Rc::downgrade(coordinator),
-            of: leadership,
+            leadership,
             marker,
         });
         queue.waiting.borrow_mut().extend(outgoing);
         if queue.active_senders.get() < MAX_IN_FLIGHT_REQUESTS {
             queue.active_senders.set(queue.active_senders.get() + 1);
-            let carrier = Rc::clone(shard);
+            let task_shard = Rc::clone(shard);
             shard.spawn(async move {
-                send_markers(&carrier, to, &queue).await;
+                send_markers(&task_shard, to, &queue).await;
                 queue.active_senders.set(queue.active_senders.get() - 1);
             });
         }
     }
 
     /// Waits until no marker of this log and epoch is in flight.
-    pub(super) async fn quiesced(&self, leadership: Leadership) {
+    pub(super) async fn wait_until_answered(&self, leadership: Leadership) {
         loop {
             let notified = self.completed.notified();
             if !self.unanswered.borrow().contains_key(&leadership) {
@@ -106,10 +106,10 @@ impl Senders {
             coordinator.feed(Input::MarkerResponse { marker, codes });
         }
         let mut unanswered = self.unanswered.borrow_mut();
-        if let Some(count) = unanswered.get_mut(&outgoing.of) {
+        if let Some(count) = unanswered.get_mut(&outgoing.leadership) {
             *count -= 1;
             if *count == 0 {
-                unanswered.remove(&outgoing.of);
+                unanswered.remove(&outgoing.leadership);
                 drop(unanswered);
                 self.completed.notify();
             }
@@ -132,7 +132,7 @@ async fn send_markers(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
         // Drop the markers of a discarded machine: its successor sends them again.
         let is_current = |outgoing: &Outgoing| {
             let coordinator = outgoing.coordinator.upgrade();
-            coordinator.is_some_and(|coordinator| !coordinator.has_ended())
+            coordinator.is_some_and(|coordinator| !coordinator.is_discarded())
         };
         let (current, stale): (Vec<_>, Vec<_>) = batch.into_iter().partition(is_current);
         for outgoing in &stale {
@@ -147,7 +147,7 @@ async fn send_markers(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
             Err(rejection) => {
                 millrace_log::debug!(broker = %to, refusal = %rejection, "transaction markers will be resent");
                 if rejection.code != ErrorCode::BrokerNotAvailable {
-                    sleep(QUIESCED_AFTER).await;
+                    sleep(UNKNOWN_OUTCOME_DELAY).await;
                 }
                 Vec::new()
             }

@@ -27,7 +27,10 @@ pub(super) async fn aborted_if_any(
 pub(super) fn without_aborted(runs: Vec<Run>, aborted: &[AbortedTransaction]) -> Vec<Run> {
     match aborted.is_empty() {
         true => runs,
-        false => runs.iter().flat_map(|run| cut(run, aborted)).collect(),
+        false => runs
+            .iter()
+            .flat_map(|run| split_at_aborted(run, aborted))
+            .collect(),
     }
 }
 
@@ -36,22 +39,22 @@ fn has_transactions(run: &Run) -> bool {
 }
 
 /// Splits a run into the parts between aborted batches.
-fn cut(run: &Run, aborted: &[AbortedTransaction]) -> Vec<Run> {
+fn split_at_aborted(run: &Run, aborted: &[AbortedTransaction]) -> Vec<Run> {
     let mut parts: Vec<Run> = Vec::new();
-    let mut is_cut = true;
+    let mut starts_part = true;
     let first = run.batches().next().map_or(0, |batch| batch.start);
     let mut ends = run.batches().skip(1).map(|batch| batch.start - first);
     for (at, header) in headers(run) {
         let frame = run.range.start + at - first;
         let end = ends.next().unwrap_or(run.as_bytes().len());
         if is_aborted(&header, aborted) {
-            is_cut = true;
+            starts_part = true;
             continue;
         }
         let next = header
             .base_offset
             .plus(u64::from(header.last_offset_delta) + 1);
-        match parts.last_mut().filter(|_| !is_cut) {
+        match parts.last_mut().filter(|_| !starts_part) {
             Some(part) => {
                 part.range.end = run.range.start + end;
                 part.next = next;
@@ -63,7 +66,7 @@ fn cut(run: &Run, aborted: &[AbortedTransaction]) -> Vec<Run> {
                 next,
             }),
         }
-        is_cut = false;
+        starts_part = false;
     }
     parts
 }

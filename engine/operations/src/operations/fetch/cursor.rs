@@ -13,13 +13,13 @@ use millrace_storage::AbortedTransaction;
 
 use super::aborted::{aborted_if_any, without_aborted};
 use super::check_offset;
-use crate::log_io::{Source, failed, headers, may_stall, refresh_offsets, try_read};
+use crate::log_io::{Source, headers, may_stall, read_error_code, refresh_offsets, try_read};
 use crate::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use crate::operations::records::{Position, locate};
 
 /// The start position of a consumer and the log's range.
 #[derive(Clone, Copy, Debug)]
-pub struct Opened {
+pub struct CursorStart {
     pub start: Offset,
     pub log_start: Offset,
     /// The offset at which a consumer that reads to the current end stops.
@@ -34,11 +34,11 @@ pub struct Opened {
 pub async fn open(
     partition: &Partition,
     from: Position,
-    reads: ConsumeOptions,
-) -> Result<Opened, Rejection> {
+    options: ConsumeOptions,
+) -> Result<CursorStart, Rejection> {
     refresh_offsets(partition).await?;
-    let start = match (reads.source, from) {
-        (ReadSource::Leader, from) => find_start(partition, from, reads.isolation).await?,
+    let start = match (options.source, from) {
+        (ReadSource::Leader, from) => find_start(partition, from, options.isolation).await?,
         (ReadSource::InSync, Position::At(offset)) => offset,
         // Only the leader knows the authoritative start and end of the log.
         (ReadSource::InSync, _) => {
@@ -49,18 +49,18 @@ pub async fn open(
     };
     // A lower end would reject a consumer that is further ahead, and stop a read to the end too
     // early.
-    let promised = partition
+    let advertised_end = partition
         .advertised_end()
         .ok_or_else(high_watermark_unknown)?;
-    check_offset(partition, start, promised)?;
+    check_offset(partition, start, advertised_end)?;
     // A transaction may stay open for a long time.
     let committed = partition.high_watermark();
     let stable = partition.log().last_stable_offset(committed);
-    let is_held_back = reads.isolation == Isolation::Committed && stable < committed;
-    Ok(Opened {
+    let is_held_back = options.isolation == Isolation::Committed && stable < committed;
+    Ok(CursorStart {
         start,
         log_start: partition.log_start(),
-        end: if is_held_back { stable } else { promised },
+        end: if is_held_back { stable } else { advertised_end },
     })
 }
 
@@ -84,7 +84,7 @@ async fn find_start(
 pub struct Cursor<'a> {
     shard: &'a Rc<Shard>,
     partition: &'a Rc<Partition>,
-    reads: ConsumeOptions,
+    options: ConsumeOptions,
     start: Offset,
     position: Offset,
     /// The metrics include the frames before this offset.
@@ -102,12 +102,12 @@ impl<'a> Cursor<'a> {
         shard: &'a Rc<Shard>,
         partition: &'a Rc<Partition>,
         start: Offset,
-        reads: ConsumeOptions,
+        options: ConsumeOptions,
     ) -> Self {
         Self {
             shard,
             partition,
-            reads,
+            options,
             start,
             position: start,
             counted_end: Offset::ZERO,
@@ -121,7 +121,7 @@ impl<'a> Cursor<'a> {
     ///
     /// # Errors
     /// This replica may no longer be read from, or the next records are lost.
-    pub async fn readable(&mut self) -> Result<Option<Instant>, ErrorCode> {
+    pub async fn wait_until_readable(&mut self) -> Result<Option<Instant>, ErrorCode> {
         let mut waited = false;
         loop {
             let changed = self.partition.changed();
@@ -139,13 +139,14 @@ impl<'a> Cursor<'a> {
             self.partition.remote().poll_source();
             // Waiting here keeps a slow store from holding the memory of a send.
             let location = self.partition.remote().prepare_read(self.position);
-            if location.map_err(|error| failed(self.partition, &error))? == RecordLocation::Loading
+            if location.map_err(|error| read_error_code(self.partition, &error))?
+                == RecordLocation::Loading
             {
                 changed.await;
                 continue;
             }
             // Reading past the damage in a damaged log reports the error.
-            if self.position < self.reads.isolation.end(self.partition)
+            if self.position < self.options.isolation.end(self.partition)
                 || self.partition.is_damaged()
             {
                 break;
@@ -162,7 +163,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads the next frames: up to `limit` bytes, or a single larger frame. Returns none if the
-    /// disk stalls, so that the caller releases its memory and waits in [`Self::readable`].
+    /// disk stalls, so that the caller releases its memory and waits in [`Self::wait_until_readable`].
     ///
     /// # Errors
     /// The log start offset has moved past the position, or the log cannot be read.
@@ -171,13 +172,16 @@ impl<'a> Cursor<'a> {
         let request = ReadRequest {
             from: self.position,
             limit,
-            isolation: self.reads.isolation,
+            isolation: self.options.isolation,
             source: self.source,
         };
         let read = if may_stall(shard, partition, self.position) {
             let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
-            let reading = Box::pin(async move { request.run(&owner, &owned).await });
-            shard.directories().unless_stalled(partition, reading).await
+            let pending_read = Box::pin(async move { request.run(&owner, &owned).await });
+            shard
+                .directories()
+                .unless_stalled(partition, pending_read)
+                .await
         } else {
             Some(request.run(shard, partition).await)
         };
@@ -216,11 +220,11 @@ impl<'a> Cursor<'a> {
     }
 
     fn check_replica(&self) -> Result<(), ErrorCode> {
-        match self.reads.source {
+        match self.options.source {
             ReadSource::Leader if self.partition.leading_epoch() == self.leader_epoch => Ok(()),
             ReadSource::Leader => Err(ErrorCode::NotLeaderOrFollower),
             ReadSource::InSync => {
-                let in_sync = self.reads.source.check(self.shard, self.partition.id());
+                let in_sync = self.options.source.check(self.shard, self.partition.id());
                 in_sync.map_err(|rejection| rejection.code)
             }
         }

@@ -24,9 +24,9 @@ use millrace_shard::metrics::Stage;
 use millrace_shard::partition::{Partition, nanos};
 use millrace_shard::shard::Shard;
 
-pub use cursor::{Cursor, Opened, open};
+pub use cursor::{Cursor, CursorStart, open};
 pub use nearest::ConsumerLocation;
-pub use request::{Fetch, Fetched, Portion, backlog, fetch, needs_no_device};
+pub use request::{Fetch, FetchOutcome, Portion, backlog, fetch, needs_no_device};
 
 /// Rejects an offset that this replica cannot serve. The leader accepts offsets up to `end`.
 fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Rejection> {

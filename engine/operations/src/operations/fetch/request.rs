@@ -12,7 +12,7 @@ use millrace_storage::{AbortedTransaction, Backlog};
 
 use super::check_offset;
 use super::nearest::{ConsumerLocation, preferred_read_replica};
-use crate::log_io::{Source, aborted_in, failed, try_read};
+use crate::log_io::{Source, aborted_in, read_error_code, try_read};
 use crate::operations::readers::Isolation;
 use crate::operations::records::check_epoch;
 
@@ -38,7 +38,7 @@ pub struct Fetch<'a> {
 }
 
 /// The result of a read.
-pub struct Fetched {
+pub struct FetchOutcome {
     pub log_start: Offset,
     /// Never above the high watermark.
     pub last_stable_offset: Offset,
@@ -67,7 +67,7 @@ pub enum Portion {
     /// The consumer's log has diverged (KIP-320): the last common epoch and its end offset.
     Diverging(LeaderEpoch, Offset),
     /// Another replica is nearer (KIP-392).
-    Nearer(BrokerId),
+    PreferredReplica(BrokerId),
 }
 
 impl Portion {
@@ -110,7 +110,7 @@ pub async fn fetch(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
     requested: Fetch<'_>,
-) -> Result<Fetched, ErrorCode> {
+) -> Result<FetchOutcome, ErrorCode> {
     check_epoch(partition, requested.leader_epoch)?;
     if let Some(code) = partition.close_reason() {
         return Err(code);
@@ -133,7 +133,7 @@ pub async fn fetch(
         true => ends(),
         false => before,
     };
-    Ok(Fetched {
+    Ok(FetchOutcome {
         log_start: partition.log_start(),
         last_stable_offset,
         high_watermark,
@@ -152,7 +152,7 @@ async fn portion(
     if !partition
         .remote()
         .knows_offsets()
-        .map_err(|error| failed(partition, &error))?
+        .map_err(|error| read_error_code(partition, &error))?
     {
         return Ok(Portion::OffsetsUnknown);
     }
@@ -177,7 +177,7 @@ async fn portion(
     if let Some(location) = requested.location
         && let Some(preferred_replica) = preferred_read_replica(shard, partition, location, offset)
     {
-        return Ok(Portion::Nearer(preferred_replica));
+        return Ok(Portion::PreferredReplica(preferred_replica));
     }
     let offset = match requested.resume_at {
         // The next request reports the loss or waits for the store.
@@ -189,7 +189,7 @@ async fn portion(
     if partition
         .remote()
         .prepare_read(offset)
-        .map_err(|error| failed(partition, &error))?
+        .map_err(|error| read_error_code(partition, &error))?
         == RecordLocation::Loading
     {
         return Ok(Portion::Loading);
@@ -225,8 +225,11 @@ async fn frames_unless_stalled(
         location: None,
         ..requested
     };
-    let reading = Box::pin(async move { frames(&owner, &owned, offset, requested).await });
-    let read = shard.directories().unless_stalled(partition, reading).await;
+    let pending_read = Box::pin(async move { frames(&owner, &owned, offset, requested).await });
+    let read = shard
+        .directories()
+        .unless_stalled(partition, pending_read)
+        .await;
     read.unwrap_or(Ok(Portion::Loading))
 }
 

@@ -23,12 +23,13 @@ impl Decimal {
             Some((mantissa, power)) => (mantissa, exponent(power)?),
             None => (text, 0),
         };
-        let (whole, part) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let is_number = |digits: &str| digits.bytes().all(|digit| digit.is_ascii_digit());
-        if whole.is_empty() || !is_number(whole) || !is_number(part) || mantissa.ends_with('.') {
+        if whole.is_empty() || !is_number(whole) || !is_number(fraction) || mantissa.ends_with('.')
+        {
             return None;
         }
-        let mut digits: Vec<u8> = whole.bytes().chain(part.bytes()).collect();
+        let mut digits: Vec<u8> = whole.bytes().chain(fraction.bytes()).collect();
         while digits.last() == Some(&b'0') {
             digits.pop();
         }
@@ -90,7 +91,7 @@ impl PartialOrd for Decimal {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Decimal {
+    fn parse(text: &str) -> Decimal {
         Decimal::parse(text).unwrap_or_else(|| panic!("{text} is a number"))
     }
 
@@ -117,11 +118,11 @@ mod tests {
             "2e400",
         ];
         for (at, left) in ascending.iter().enumerate() {
-            for (other_at, other) in ascending.iter().enumerate() {
+            for (right_at, right) in ascending.iter().enumerate() {
                 assert_eq!(
-                    read(left).cmp(&read(other)),
-                    at.cmp(&other_at),
-                    "{left} {other}"
+                    parse(left).cmp(&parse(right)),
+                    at.cmp(&right_at),
+                    "{left} {right}"
                 );
             }
         }
@@ -129,14 +130,14 @@ mod tests {
 
     #[test]
     fn equivalent_notations_are_equal() {
-        for (left, other) in [
+        for (left, right) in [
             ("100", "1e2"),
             ("1.50", "1.5"),
             ("0.001", "1E-3"),
             ("-0", "0.0"),
             ("007", "+7"),
         ] {
-            assert_eq!(read(left), read(other));
+            assert_eq!(parse(left), parse(right));
         }
         for text in [
             "",
@@ -161,9 +162,9 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(7);
         for _ in 0..5_000 {
             let bits = random.u32(1..64);
-            let (left, other) = (random.i64(..) >> bits, random.i64(..) >> bits);
-            let (a, b) = (read(&left.to_string()), read(&other.to_string()));
-            assert_eq!(a.cmp(&b), left.cmp(&other), "{left} {other}");
+            let (left, right) = (random.i64(..) >> bits, random.i64(..) >> bits);
+            let (a, b) = (parse(&left.to_string()), parse(&right.to_string()));
+            assert_eq!(a.cmp(&b), left.cmp(&right), "{left} {right}");
         }
     }
 }

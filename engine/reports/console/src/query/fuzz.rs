@@ -18,9 +18,9 @@ pub fn fuzz(data: &[u8]) {
     };
     let query = match Query::parse(text) {
         Ok(query) => query,
-        Err(fault) => {
+        Err(error) => {
             assert!(
-                fault.at <= text.len(),
+                error.at <= text.len(),
                 "the error position is within the text"
             );
             return;

@@ -40,7 +40,7 @@ impl<'a> RawValue<'a> {
             .strip_prefix('"')
             .and_then(|rest| rest.strip_suffix('"'));
         match inner {
-            Some(inner) => unescaped(inner),
+            Some(inner) => unescape(inner),
             None => Cow::Borrowed(self.0),
         }
     }
@@ -97,8 +97,8 @@ impl<'a> Scanner<'a> {
             if !self.take(b':') {
                 return None;
             }
-            let is_it = std::str::from_utf8(key).is_ok_and(|key| unescaped(key) == name);
-            if is_it {
+            let is_match = std::str::from_utf8(key).is_ok_and(|key| unescape(key) == name);
+            if is_match {
                 return Some(());
             }
             self.skip_value()?;
@@ -181,7 +181,7 @@ impl<'a> Scanner<'a> {
 }
 
 /// Unescapes a JSON string. An unknown escape yields the escaped character.
-fn unescaped(text: &str) -> Cow<'_, str> {
+fn unescape(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
     }
@@ -228,9 +228,9 @@ fn unicode_escape(rest: &mut &str) -> char {
         units.push(second);
         *rest = after_prefix;
     }
-    let mut letters = char::decode_utf16(units);
-    let letter = letters.next().and_then(Result::ok);
-    letter.unwrap_or(char::REPLACEMENT_CHARACTER)
+    let mut chars = char::decode_utf16(units);
+    let character = chars.next().and_then(Result::ok);
+    character.unwrap_or(char::REPLACEMENT_CHARACTER)
 }
 
 #[cfg(test)]

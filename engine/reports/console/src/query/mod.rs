@@ -48,7 +48,7 @@ pub struct Query {
 
 /// A syntax error in a query.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Fault {
+pub struct SyntaxError {
     /// The position in the text, in UTF-16 code units as in JavaScript.
     pub at: usize,
     /// The error message.
@@ -60,7 +60,7 @@ struct Term {
     /// Whether `or` precedes the term.
     starts_alternative: bool,
     is_negated: bool,
-    test: Predicate,
+    predicate: Predicate,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Query {
     ///
     /// # Errors
     /// The first syntax error.
-    pub fn parse(text: &str) -> Result<Self, Fault> {
+    pub fn parse(text: &str) -> Result<Self, SyntaxError> {
         parse::parse(text)
     }
 
@@ -122,11 +122,11 @@ impl Query {
         decoded: &Record<'_>,
     ) -> bool {
         self.any_alternative(|term| {
-            let record = match term.test {
+            let record = match term.predicate {
                 Predicate::Size(..) => stored,
                 _ => decoded,
             };
-            term.test.matches(partition, record) != term.is_negated
+            term.predicate.matches(partition, record) != term.is_negated
         })
     }
 
@@ -139,7 +139,7 @@ impl Query {
     /// Returns whether any record in `partition` can match.
     #[must_use]
     pub fn may_match_in(&self, partition: u32) -> bool {
-        self.any_alternative(|term| match &term.test {
+        self.any_alternative(|term| match &term.predicate {
             Predicate::Partition(comparison, number) => {
                 comparison.matches(u64::from(partition).cmp(number)) != term.is_negated
             }
@@ -150,7 +150,7 @@ impl Query {
     /// Returns whether a batch can contain a match, judging by the raw bytes of its records.
     #[must_use]
     pub fn may_match(&self, records: &[u8]) -> bool {
-        self.any_alternative(|term| match &term.test {
+        self.any_alternative(|term| match &term.predicate {
             _ if term.is_negated => true,
             Predicate::Anywhere(text)
             | Predicate::Key(Comparison::Equal | Comparison::Contains, text)
@@ -172,7 +172,7 @@ impl Query {
         if self.terms.iter().any(|term| term.starts_alternative) {
             return None;
         }
-        self.terms.iter().find_map(|term| match &term.test {
+        self.terms.iter().find_map(|term| match &term.predicate {
             Predicate::Key(Comparison::Equal, key) if !term.is_negated => Some(key.as_str()),
             _ => None,
         })
@@ -211,18 +211,20 @@ impl Predicate {
                 let len = value.map_or(0, <[u8]>::len) as u64;
                 comparison.matches(len.cmp(size))
             }
-            Self::Key(comparison, text) => comparison.of_bytes(key, text),
+            Self::Key(comparison, text) => comparison.matches_bytes(key, text),
             Self::Header(name, comparison, text) => {
-                let mut of_name = record
+                let mut headers = record
                     .headers()
                     .filter(|header| header.key == name.as_bytes());
                 match comparison {
-                    Comparison::NotEqual => of_name.all(|it| comparison.of_bytes(it.value, text)),
-                    _ => of_name.any(|it| comparison.of_bytes(it.value, text)),
+                    Comparison::NotEqual => {
+                        headers.all(|it| comparison.matches_bytes(it.value, text))
+                    }
+                    _ => headers.any(|it| comparison.matches_bytes(it.value, text)),
                 }
             }
             Self::Value(path, comparison, text) if path.is_empty() => {
-                comparison.of_bytes(value, text)
+                comparison.matches_bytes(value, text)
             }
             Self::Value(path, comparison, text) => {
                 let found = value.and_then(|value| json::find(value, path));
@@ -245,7 +247,7 @@ impl Comparison {
     }
 
     /// Compares raw bytes with `text`. An absent field matches only `!=`.
-    fn of_bytes(self, actual: Option<&[u8]>, text: &str) -> bool {
+    fn matches_bytes(self, actual: Option<&[u8]>, text: &str) -> bool {
         let Some(actual) = actual else {
             return self == Self::NotEqual;
         };
@@ -314,7 +316,7 @@ impl fmt::Display for Term {
         if self.is_negated {
             write!(f, "not: ")?;
         }
-        match &self.test {
+        match &self.predicate {
             Predicate::Anywhere(text) => write!(f, "contains {text}"),
             Predicate::Null => write!(f, "has no value"),
             Predicate::Partition(comparison, number) => {

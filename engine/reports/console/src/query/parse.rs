@@ -1,7 +1,7 @@
 //! The query parser.
 
 use super::json::Step;
-use super::{Comparison, Fault, MAX_LEN, MAX_TERMS, Predicate, Query, Term};
+use super::{Comparison, MAX_LEN, MAX_TERMS, Predicate, Query, SyntaxError, Term};
 
 /// Size units, longest first.
 const UNITS: [(&str, u64); 9] = [
@@ -34,10 +34,10 @@ struct Reader<'a> {
     at: usize,
 }
 
-pub(super) fn parse(text: &str) -> Result<Query, Fault> {
+pub(super) fn parse(text: &str) -> Result<Query, SyntaxError> {
     let mut reader = Reader { text, at: 0 };
     if text.len() > MAX_LEN {
-        return Err(reader.fault(0, format!("a query has at most {MAX_LEN} bytes")));
+        return Err(reader.syntax_error(0, format!("a query has at most {MAX_LEN} bytes")));
     }
     let (mut terms, mut has_newer_syntax) = (Vec::<Term>::new(), false);
     let mut parenthesis = None;
@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Query, Fault> {
         reader.skip_spaces();
         if reader.rest().is_empty() {
             if let Some(at) = parenthesis.filter(|_| terms.iter().any(|it| it.starts_alternative)) {
-                return Err(reader.fault(
+                return Err(reader.syntax_error(
                     at,
                     "parentheses are not supported; repeat the common terms on both sides of `or`",
                 ));
@@ -59,7 +59,7 @@ pub(super) fn parse(text: &str) -> Result<Query, Fault> {
         }
         if terms.len() == MAX_TERMS {
             let message = format!("a query has at most {MAX_TERMS} words");
-            return Err(reader.fault(reader.at, message));
+            return Err(reader.syntax_error(reader.at, message));
         }
         let is_or = !terms.is_empty() && reader.conjunction("or");
         let is_and = !terms.is_empty() && !is_or && reader.conjunction("and");
@@ -67,7 +67,7 @@ pub(super) fn parse(text: &str) -> Result<Query, Fault> {
             parenthesis.get_or_insert(reader.at);
         }
         let term = reader.term(is_or)?;
-        has_newer_syntax |= is_or || is_and || matches!(term.test, Predicate::Offset(..));
+        has_newer_syntax |= is_or || is_and || matches!(term.predicate, Predicate::Offset(..));
         terms.push(term);
     }
 }
@@ -88,8 +88,8 @@ impl<'a> Reader<'a> {
         is_present
     }
 
-    fn fault(&self, at: usize, message: impl Into<String>) -> Fault {
-        Fault {
+    fn syntax_error(&self, at: usize, message: impl Into<String>) -> SyntaxError {
+        SyntaxError {
             at: self.text[..at].encode_utf16().count(),
             message: message.into(),
         }
@@ -107,25 +107,25 @@ impl<'a> Reader<'a> {
         is_present
     }
 
-    fn term(&mut self, starts_alternative: bool) -> Result<Term, Fault> {
+    fn term(&mut self, starts_alternative: bool) -> Result<Term, SyntaxError> {
         let begin = self.at;
         let is_negated = self.skip("-");
         if is_negated && self.rest().starts_with(|c: char| c.is_whitespace())
             || self.rest().is_empty()
         {
-            return Err(self.fault(begin, "`-` must be followed by the term to exclude"));
+            return Err(self.syntax_error(begin, "`-` must be followed by the term to exclude"));
         }
-        let test = self.predicate()?;
+        let predicate = self.predicate()?;
         Ok(Term {
             starts_alternative,
             is_negated,
-            test,
+            predicate,
         })
     }
 
-    fn predicate(&mut self) -> Result<Predicate, Fault> {
+    fn predicate(&mut self) -> Result<Predicate, SyntaxError> {
         if self.rest().starts_with('"') {
-            return self.text().map(Predicate::Anywhere);
+            return self.quoted_string().map(Predicate::Anywhere);
         }
         let begin = self.at;
         let name = self.take_while(|c| !is_end_of_name(c));
@@ -139,14 +139,16 @@ impl<'a> Reader<'a> {
             "header" if after_name == Some('.') => {
                 self.skip(".");
                 let name = match self.rest().starts_with('"') {
-                    true => self.text()?,
+                    true => self.quoted_string()?,
                     false => {
                         let is_end = |c: char| c.is_whitespace() || "=!<>~:".contains(c);
                         self.take_while(|c| !is_end(c)).to_owned()
                     }
                 };
                 if name.is_empty() {
-                    return Err(self.fault(begin, "expected a header name: header.source=web"));
+                    return Err(
+                        self.syntax_error(begin, "expected a header name: header.source=web")
+                    );
                 }
                 let (comparison, text) = self.comparison_and_operand(begin, "header")?;
                 return Ok(Predicate::Header(name, comparison, text));
@@ -163,27 +165,27 @@ impl<'a> Reader<'a> {
         match name {
             "key" => Ok(Predicate::Key(comparison, text)),
             "value" => Ok(Predicate::Value(Vec::new(), comparison, text)),
-            _ if comparison == Comparison::Contains => Err(self.fault(
+            _ if comparison == Comparison::Contains => Err(self.syntax_error(
                 begin,
                 format!("{name} is a number and does not support `~`"),
             )),
             "partition" => match parse_integer(&text) {
                 Some(number) => Ok(Predicate::Partition(comparison, number)),
-                None => Err(self.fault(begin, "a partition is a number: partition:3")),
+                None => Err(self.syntax_error(begin, "a partition is a number: partition:3")),
             },
             "offset" => match parse_integer(&text) {
                 Some(number) => Ok(Predicate::Offset(comparison, number)),
-                None => Err(self.fault(begin, "an offset is a number: offset>5")),
+                None => Err(self.syntax_error(begin, "an offset is a number: offset>5")),
             },
             _ => match size(&text) {
                 Some(size) => Ok(Predicate::Size(comparison, size)),
-                None => Err(self.fault(begin, "a size is a number of bytes: size>1MB")),
+                None => Err(self.syntax_error(begin, "a size is a number of bytes: size>1MB")),
             },
         }
     }
 
     /// Parses a bare word: `null` or literal text.
-    fn word(&mut self, begin: usize) -> Result<Predicate, Fault> {
+    fn word(&mut self, begin: usize) -> Result<Predicate, SyntaxError> {
         self.at = begin;
         let word = self.take_while(|c| !c.is_whitespace());
         match word {
@@ -194,25 +196,25 @@ impl<'a> Reader<'a> {
 
     fn comparison(&self) -> Option<(&'static str, Comparison)> {
         let mut operators = COMPARISONS.into_iter();
-        operators.find(|(sign, _)| self.rest().starts_with(sign))
+        operators.find(|(operator, _)| self.rest().starts_with(operator))
     }
 
     fn comparison_and_operand(
         &mut self,
         begin: usize,
         subject: &str,
-    ) -> Result<(Comparison, String), Fault> {
-        let Some((sign, comparison)) = self.comparison() else {
+    ) -> Result<(Comparison, String), SyntaxError> {
+        let Some((operator, comparison)) = self.comparison() else {
             let message =
                 format!("expected an operator after {subject}: one of : = != < > <= >= ~");
-            return Err(self.fault(self.at, message));
+            return Err(self.syntax_error(self.at, message));
         };
-        self.skip(sign);
+        self.skip(operator);
         if self.rest().starts_with('"') {
-            return Ok((comparison, self.text()?));
+            return Ok((comparison, self.quoted_string()?));
         }
         match self.take_while(|c| !c.is_whitespace()) {
-            "" => Err(self.fault(
+            "" => Err(self.syntax_error(
                 begin,
                 format!("expected a value to compare the {subject} with"),
             )),
@@ -220,23 +222,23 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn path(&mut self) -> Result<Vec<Step>, Fault> {
+    fn path(&mut self) -> Result<Vec<Step>, SyntaxError> {
         let mut steps = Vec::new();
         loop {
             let begin = self.at;
             if self.skip("[") {
                 let number = self.take_while(|c| c.is_ascii_digit()).parse();
                 let (Ok(number), true) = (number, self.skip("]")) else {
-                    return Err(self.fault(begin, "expected an array index: value.items[0]"));
+                    return Err(self.syntax_error(begin, "expected an array index: value.items[0]"));
                 };
                 steps.push(Step::Index(number));
             } else if self.skip(".") {
                 let name = match self.rest().starts_with('"') {
-                    true => self.text()?,
+                    true => self.quoted_string()?,
                     false => self.take_while(|c| !is_end_of_name(c)).to_owned(),
                 };
                 if name.is_empty() {
-                    return Err(self.fault(
+                    return Err(self.syntax_error(
                         begin,
                         "expected a field name after the dot: value.total>100",
                     ));
@@ -249,25 +251,25 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses a quoted string, in which `\"` and `\\` are escapes.
-    fn text(&mut self) -> Result<String, Fault> {
+    fn quoted_string(&mut self) -> Result<String, SyntaxError> {
         let begin = self.at;
         self.skip("\"");
         let mut text = String::new();
-        let mut letters = self.rest().char_indices();
-        while let Some((at, letter)) = letters.next() {
-            match letter {
+        let mut chars = self.rest().char_indices();
+        while let Some((at, character)) = chars.next() {
+            match character {
                 '"' if text.is_empty() => {
-                    return Err(self.fault(begin, "the quoted text is empty"));
+                    return Err(self.syntax_error(begin, "the quoted text is empty"));
                 }
                 '"' => {
                     self.at += at + 1;
                     return Ok(text);
                 }
-                '\\' => text.extend(letters.next().map(|(_, letter)| letter)),
-                letter => text.push(letter),
+                '\\' => text.extend(chars.next().map(|(_, character)| character)),
+                character => text.push(character),
             }
         }
-        Err(self.fault(begin, "the quotation mark is not closed"))
+        Err(self.syntax_error(begin, "the quotation mark is not closed"))
     }
 
     fn take_while(&mut self, is_part: impl Fn(char) -> bool) -> &'a str {
@@ -291,12 +293,13 @@ fn size(text: &str) -> Option<u64> {
         Some((unit, factor)) => (&text[..text.len() - unit.len()], *factor),
         None => (text.as_str(), 1),
     };
-    let (whole, part) = number.split_once('.').unwrap_or((number, ""));
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let whole = whole.parse::<u64>().ok()?.checked_mul(factor)?;
-    if part.is_empty() {
+    if fraction.is_empty() {
         return Some(whole);
     }
-    let scale = 10_u64.checked_pow(u32::try_from(part.len()).ok()?)?;
-    let part = u128::from(part.parse::<u64>().ok()?) * u128::from(factor) / u128::from(scale);
-    whole.checked_add(u64::try_from(part).ok()?)
+    let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    let fraction =
+        u128::from(fraction.parse::<u64>().ok()?) * u128::from(factor) / u128::from(scale);
+    whole.checked_add(u64::try_from(fraction).ok()?)
 }

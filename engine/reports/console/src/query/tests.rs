@@ -115,8 +115,8 @@ fn a_syntax_error_reports_its_position() {
         ("\"\"", 0),
         ("partition~1", 0),
     ] {
-        let fault = Query::parse(query).unwrap_err();
-        assert_eq!(fault.at, at, "{query}: {}", fault.message);
+        let error = Query::parse(query).unwrap_err();
+        assert_eq!(error.at, at, "{query}: {}", error.message);
     }
     assert!(Query::parse(&"a ".repeat(MAX_TERMS + 1)).is_err());
     assert!(Query::parse(&"a".repeat(MAX_LEN + 1)).is_err());

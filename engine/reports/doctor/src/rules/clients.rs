@@ -13,7 +13,7 @@ const TINY_BATCH_BUSY: f64 = 0.5;
 const TINY_BATCH_RATE: f64 = 1000.0;
 
 /// The fraction of a broker's produce requests that may be in lockstep.
-const LOCKSTEP: f64 = 0.5;
+const LOCKSTEP_FRACTION: f64 = 0.5;
 
 /// New connections per second from which clients are not reusing them.
 const CHURN_RATE: f64 = 20.0;
@@ -48,7 +48,7 @@ pub(super) fn one_in_flight(broker: &Interval) -> Option<String> {
     let waiting = shards.filter(|it| it.ack_us > it.task_us);
     let lockstep: u64 = waiting.map(|it| it.lockstep_acks).sum();
     let acks = broker.total.acks;
-    (lockstep >= MIN_EVENTS && ratio(lockstep, acks) >= LOCKSTEP).then(|| {
+    (lockstep >= MIN_EVENTS && ratio(lockstep, acks) >= LOCKSTEP_FRACTION).then(|| {
         format!("{lockstep} of {acks} produce requests arrived just after the response to the previous one")
     })
 }

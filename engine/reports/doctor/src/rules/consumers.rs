@@ -13,10 +13,10 @@ const COMMIT_SECONDS: f64 = 6.5;
 const STREAMS_COMMIT_SECONDS: f64 = 35.0;
 
 /// A group keeps up if it commits this fraction of the produced records.
-const KEEPS_UP: f64 = 0.9;
+const KEEP_UP_FRACTION: f64 = 0.9;
 
 /// A partition is read slowly below this fraction of its produced bytes.
-const SLOW_READS: f64 = 0.5;
+const SLOW_READ_FRACTION: f64 = 0.5;
 
 /// The age from which an open transaction is reported.
 const LONG_TRANSACTION_MS: i64 = 5_000;
@@ -69,7 +69,8 @@ impl<'a> Consumers<'a> {
                 len(&partition.offsets),
                 len(&(offsets.end..partition.offsets.end)),
             );
-            let is_read = ratio(partition.consumed_bytes, partition.produced_bytes) >= SLOW_READS;
+            let is_read =
+                ratio(partition.consumed_bytes, partition.produced_bytes) >= SLOW_READ_FRACTION;
             let seconds = if offsets.is_empty() && is_read {
                 STREAMS_COMMIT_SECONDS
             } else {
@@ -84,8 +85,8 @@ impl<'a> Consumers<'a> {
                 example = Some(&key.topic);
             }
         }
-        let topic =
-            example.filter(|_| produced >= MIN_EVENTS && ratio(committed, produced) < KEEPS_UP)?;
+        let topic = example
+            .filter(|_| produced >= MIN_EVENTS && ratio(committed, produced) < KEEP_UP_FRACTION)?;
         Some(format!(
             "in the partitions where it is far behind, group {group} committed {committed} records while {produced} were produced, and its lag grew to {lag}, including topic {topic}"
         ))
@@ -100,7 +101,7 @@ fn slow_reads(broker: &Interval) -> Option<String> {
         .find_map(|(PartitionKey { topic, partition }, it)| {
             let share = ratio(it.consumed_bytes, it.produced_bytes);
             let is_written = it.offsets.end.saturating_sub(it.offsets.start) >= MIN_EVENTS;
-            (is_written && share > 0.0 && share < SLOW_READS).then(|| {
+            (is_written && share > 0.0 && share < SLOW_READ_FRACTION).then(|| {
                 format!(
                     "consumers read {} of the bytes produced to {topic}-{partition}",
                     percent(share)

@@ -11,7 +11,7 @@ use crate::Evidence;
 use crate::interval::Interval;
 
 /// The fraction of packets that may be lost. Congestion control causes some loss by design.
-const LOSS: f64 = 0.01;
+const LOSS_FRACTION: f64 = 0.01;
 
 /// The mean wait for a slow follower. It exceeds a round trip between zones plus a write.
 const SLOW_FOLLOWER_US: f64 = 10_000.0;
@@ -40,9 +40,10 @@ pub(super) fn slow_client(broker: &Interval) -> Option<String> {
         None => it.peer.clone(),
     };
     // QUIC measures round trips in the process, so they include waits for the CPU.
-    let is_short = cpu::is_cpu_constrained(broker);
-    let distant = clients()
-        .find(|it| it.round_trip_us >= LONG_ROUND_TRIP_US && (it.protocol == "kafka" || !is_short));
+    let is_cpu_constrained = cpu::is_cpu_constrained(broker);
+    let distant = clients().find(|it| {
+        it.round_trip_us >= LONG_ROUND_TRIP_US && (it.protocol == "kafka" || !is_cpu_constrained)
+    });
     let blocked = clients().find(|it| it.unsent_bytes >= BLOCKED_BYTES);
     let uploads =
         stages::slow(broker, Stage::Receive).or_else(|| stages::stall(broker, Stage::Receive));
@@ -68,7 +69,8 @@ pub(super) fn slow_client(broker: &Interval) -> Option<String> {
 pub(super) fn packet_loss(broker: &Interval) -> Option<String> {
     let (total, host) = (&broker.total, &broker.host);
     let loss = |lost, all, label| {
-        (lost >= MIN_EVENTS && ratio(lost, all) >= LOSS).then(|| format!("{lost} of {all} {label}"))
+        (lost >= MIN_EVENTS && ratio(lost, all) >= LOSS_FRACTION)
+            .then(|| format!("{lost} of {all} {label}"))
     };
     let datagrams = host.udp_received.saturating_add(host.udp_dropped);
     any_of([

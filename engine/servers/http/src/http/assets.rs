@@ -14,7 +14,7 @@ pub(super) const CONSOLE: &str = "/ui/";
 /// Handles a request under [`CONSOLE`].
 pub(super) async fn respond(request: &HttpRequest, path: &str) -> Reply {
     let asset = assets::find(path);
-    let tag = asset.tag();
+    let tag = asset.etag();
     let client_etags = request.header("if-none-match").unwrap_or_default();
     let reply = match client_etags
         .split(',')
@@ -40,8 +40,8 @@ async fn full_response(request: &HttpRequest, asset: Asset) -> Reply {
         return Reply::new(StatusCode::OK, content_type, bytes(asset.bytes));
     }
     // Compression takes a few milliseconds, once per file.
-    let packed = blocking(move || asset.gzip()).await;
-    Reply::new(StatusCode::OK, content_type, bytes(packed)).with("content-encoding", "gzip")
+    let compressed = blocking(move || asset.gzip()).await;
+    Reply::new(StatusCode::OK, content_type, bytes(compressed)).with("content-encoding", "gzip")
 }
 
 fn bytes(bytes: Cow<'static, [u8]>) -> Bytes {

@@ -15,7 +15,7 @@ use millrace_operations::cluster_queries::{
 };
 use millrace_operations::observe::{self, ClusterSummary};
 use millrace_operations::operations::Caller;
-use millrace_operations::operations::figures::{self, Sum};
+use millrace_operations::operations::figures::{self, TopicFigures};
 use millrace_replication::Rejection;
 use millrace_replication::quorum::Index;
 use millrace_runtime::collections::HashMap;
@@ -41,7 +41,7 @@ const BROKERS_AGE: Duration = Duration::from_millis(900);
 const WINDOW: Duration = Duration::from_secs(4);
 
 /// Maximum number of concurrent requests that read records.
-const READERS: usize = 4;
+const MAX_READERS: usize = 4;
 
 /// Maximum number of concurrent `search` and `follow` streams.
 const MAX_STREAMS: usize = 16;
@@ -57,7 +57,7 @@ pub(super) struct Console {
     /// Recent samples of each broker's report.
     pub(super) brokers: Samples<HashMap<BrokerId, BrokerOverview>>,
     /// Recent samples of per-topic totals, for computing rates.
-    topics: Samples<HashMap<TopicId, Sum>>,
+    topics: Samples<HashMap<TopicId, TopicFigures>>,
     /// Recent samples of the latencies and per-shard counters of all brokers.
     pub(super) documents: Samples<BTreeMap<BrokerId, Document>>,
     /// The same samples for requests that select a single broker.
@@ -76,7 +76,7 @@ pub(super) struct Console {
 /// The size and throughput of each topic.
 #[derive(Default)]
 pub(super) struct TopicRates {
-    pub(super) of: HashMap<TopicId, (Sum, Option<[f64; 2]>)>,
+    pub(super) by_topic: HashMap<TopicId, (TopicFigures, Option<[f64; 2]>)>,
     /// Brokers that did not respond.
     pub(super) failed_brokers: Vec<FailedBroker>,
 }
@@ -102,7 +102,7 @@ impl Console {
             broker_documents: Samples::default(),
             groups: GroupCache::default(),
             connect: ConnectWorker::default(),
-            readers: MemoryBudget::new(READERS, MAX_QUEUED),
+            readers: MemoryBudget::new(MAX_READERS, MAX_QUEUED),
             streams: MemoryBudget::new(MAX_STREAMS, MAX_QUEUED),
             summary: RefCell::default(),
             order: RefCell::default(),
@@ -127,7 +127,7 @@ impl Console {
     }
 
     /// Acquires a permit to read records.
-    pub(super) async fn turn(&self) -> Result<Permit, Rejection> {
+    pub(super) async fn read_permit(&self) -> Result<Permit, Rejection> {
         self.readers.acquire(1).await.map_err(overloaded)
     }
 
@@ -172,7 +172,7 @@ impl Console {
         let (responses, failed_brokers) = cluster_queries
             .call_all(caller, others, &ClusterQuery::Broker)
             .await;
-        let local = (local_id, cluster_queries.own().await?);
+        let local = (local_id, cluster_queries.local_status().await?);
         let all: Rc<HashMap<_, _>> = Rc::new(responses.into_iter().chain([local]).collect());
         let now = millrace_runtime::now();
         let brokers = Rc::new(Brokers {
@@ -194,7 +194,7 @@ impl Console {
     ) -> Result<Rc<TopicRates>, Rejection> {
         // The first sample has no rates, so its order is not worth keeping stable.
         let max = |cached: &TopicRates| {
-            let has_rates = cached.of.values().any(|(_, rates)| rates.is_some());
+            let has_rates = cached.by_topic.values().any(|(_, rates)| rates.is_some());
             match as_order && has_rates {
                 true => ORDER_AGE,
                 false => RATES_AGE,
@@ -236,7 +236,7 @@ impl Console {
         let mut by_topic = HashMap::with_capacity_and_hasher(sums.len(), Default::default());
         pace.for_each(rates, |rate| by_topic.extend([rate])).await;
         let rates = Rc::new(TopicRates {
-            of: by_topic,
+            by_topic,
             failed_brokers,
         });
         self.order.replace(Some((now, Rc::clone(&rates))));

@@ -68,7 +68,7 @@ pub(super) fn routes() -> impl Iterator<Item = String> {
 }
 
 /// Handles a request under [`ROOT`].
-pub(super) async fn respond(switchboard: &ShardRegistry, request: &HttpRequest) -> Reply {
+pub(super) async fn respond(registry: &ShardRegistry, request: &HttpRequest) -> Reply {
     let method = if request.method == Method::POST {
         "POST"
     } else {
@@ -79,7 +79,7 @@ pub(super) async fn respond(switchboard: &ShardRegistry, request: &HttpRequest) 
         routes.find(|(route_method, path, _)| *route_method == method && *path == request.path);
     match route.map(|(.., endpoint)| endpoint) {
         Some(Endpoint::Clock) => clock(),
-        Some(Endpoint::AdvanceClock) => advance(switchboard, &request.body).await,
+        Some(Endpoint::AdvanceClock) => advance(registry, &request.body).await,
         Some(Endpoint::Faults) => json(StatusCode::OK, &faults::active()),
         Some(Endpoint::InjectFault) => inject_fault(&request.body),
         None => rejected(
@@ -89,7 +89,7 @@ pub(super) async fn respond(switchboard: &ShardRegistry, request: &HttpRequest) 
     }
 }
 
-async fn advance(switchboard: &ShardRegistry, body: &[u8]) -> Reply {
+async fn advance(registry: &ShardRegistry, body: &[u8]) -> Reply {
     let advance: ClockAdvance = match serde_json::from_slice(body) {
         Ok(advance) => advance,
         Err(error) => {
@@ -99,7 +99,7 @@ async fn advance(switchboard: &ShardRegistry, body: &[u8]) -> Reply {
             return rejected(StatusCode::BAD_REQUEST, &message);
         }
     };
-    match switchboard
+    match registry
         .advance_clock(Duration::from_millis(advance.advance_ms))
         .await
     {
@@ -127,7 +127,7 @@ fn inject_fault(body: &[u8]) -> Reply {
         error,
         count: requested.count,
     };
-    match faults::plant(fault) {
+    match faults::inject(fault) {
         true => json(StatusCode::OK, &faults::active()),
         false => rejected(
             StatusCode::TOO_MANY_REQUESTS,

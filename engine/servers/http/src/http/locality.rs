@@ -22,15 +22,19 @@ const FORWARDED: [&str; 8] = [
 const FORWARDED_PREFIX: &str = "x-forwarded-";
 
 /// Returns whether the client connects from loopback, and no header shows a proxy.
-pub(super) fn is_near(request: &HttpRequest) -> bool {
-    let is_of_proxy = |name: &str| name.starts_with(FORWARDED_PREFIX) || FORWARDED.contains(&name);
-    request.from.is_some_and(|from| from.is_loopback()) && !request.header_names().any(is_of_proxy)
+pub(super) fn is_direct_loopback(request: &HttpRequest) -> bool {
+    let is_proxy_header =
+        |name: &str| name.starts_with(FORWARDED_PREFIX) || FORWARDED.contains(&name);
+    request
+        .client_address
+        .is_some_and(|from| from.is_loopback())
+        && !request.header_names().any(is_proxy_header)
 }
 
-/// Returns whether the client is near and has also addressed the broker as the local machine. A
+/// Returns whether the client connects directly from loopback and has also addressed the broker as the local machine. A
 /// name in `console.hosts` does not count, because it is usually that of a proxy.
 pub(super) fn is_local(request: &HttpRequest) -> bool {
-    is_near(request) && is_local_host(host(request))
+    is_direct_loopback(request) && is_local_host(host(request))
 }
 
 /// Returns the `Host` header without its port.

@@ -13,7 +13,7 @@ use hyper::StatusCode;
 use millrace_model::ErrorCode;
 use millrace_net::http::HttpRequest;
 use millrace_operations::operations::Protocol;
-use millrace_operations::operations::logins::{Logins, NoLogin, REJECTION_DELAY};
+use millrace_operations::operations::logins::{LoginError, Logins, REJECTION_DELAY};
 use millrace_runtime::sleep;
 use millrace_security::{Principal, Secret};
 use millrace_shard::audit::Attempt;
@@ -99,17 +99,17 @@ impl Login {
         let attempt = attempt(Some(name), address, mechanism);
         match outcome {
             Ok(user) => {
-                shard.audit().logged_in(attempt);
+                shard.audit().record_login(attempt);
                 let proof = Proof::Credential(Credential::Password(passwords));
                 Ok(Self { user, proof })
             }
-            Err(NoLogin::Rejected(failure)) => {
-                shard.audit().login_rejected(attempt, &failure);
+            Err(LoginError::Rejected(failure)) => {
+                shard.audit().record_failed_login(attempt, &failure);
                 console.sessions.record_failure(address);
                 sleep(REJECTION_DELAY).await;
                 Err(unauthenticated("invalid user name or password"))
             }
-            Err(NoLogin::Unverified(error)) => {
+            Err(LoginError::Unverified(error)) => {
                 millrace_log::warn!(%error, "a password cannot be checked now");
                 Err(unavailable("the password cannot be checked now"))
             }
@@ -132,17 +132,17 @@ impl Login {
         match shard.service::<Logins>().log_in_by_token(shard, token) {
             Ok((user, expires_ms)) => {
                 let attempt = attempt(Some(user.name()), address, MECHANISM);
-                shard.audit().logged_in(attempt);
+                shard.audit().record_login(attempt);
                 let proof = Proof::Credential(Credential::Token { expires_ms });
                 Ok(Self { user, proof })
             }
-            Err(NoLogin::Rejected(failure)) => {
+            Err(LoginError::Rejected(failure)) => {
                 let attempt = attempt(None, address, MECHANISM);
-                shard.audit().login_rejected(attempt, &failure);
+                shard.audit().record_failed_login(attempt, &failure);
                 sleep(REJECTION_DELAY).await;
                 Err(unauthenticated("invalid token").with_challenge(INVALID_TOKEN))
             }
-            Err(NoLogin::Unverified(_)) => Err(unavailable("the token cannot be checked now")),
+            Err(LoginError::Unverified(_)) => Err(unavailable("the token cannot be checked now")),
         }
     }
 
@@ -160,8 +160,8 @@ impl Login {
         let attempt = attempt(user.as_ref().map(Principal::name), address, "certificate");
         let reason = "no rule in ssl.principal.mapping.rules matches the client certificate";
         match user {
-            Some(_) => shard.audit().logged_in(attempt),
-            None => shard.audit().login_rejected(attempt, &reason),
+            Some(_) => shard.audit().record_login(attempt),
+            None => shard.audit().record_failed_login(attempt, &reason),
         }
         let user = user.ok_or_else(|| unauthenticated(reason))?;
         let proof = Proof::Certificate(der.clone());

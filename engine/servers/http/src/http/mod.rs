@@ -65,9 +65,9 @@ pub fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<ShardRegi
         is_probe: pages::is_probe,
         ..HttpLimits::default()
     };
-    let serving = Rc::clone(shard);
+    let task_shard = Rc::clone(shard);
     shard.spawn(async move {
-        let identity = move || serving.certificates().of_http();
+        let identity = move || task_shard.certificates().of_http();
         let handler =
             async move |request: HttpRequest| reply(&console, dev.as_deref(), request).await;
         if let Err(error) = http::serve(listener, limits, identity, handler).await {
@@ -116,7 +116,7 @@ fn check_port(shard: &Shard, request: &HttpRequest) -> Result<(), Problem> {
     }
     if lacks_tls(shard, request) {
         let message = "this port requires HTTPS, except for /healthz and /readyz";
-        return Err(Problem::query(message).with_hint("use an https:// URL"));
+        return Err(Problem::bad_request(message).with_hint("use an https:// URL"));
     }
     // The handshake neither rejects a broker's certificate nor applies a changed setting.
     let client_auth = shard.config().https().map(|https| https.client_auth);

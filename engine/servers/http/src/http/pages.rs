@@ -31,16 +31,16 @@ enum Handler {
     Readiness,
     Metrics,
     /// A page of [`observe`].
-    Observed,
+    Diagnostic,
 }
 
 /// The path, handler and description of each page. The index omits pages without a description.
 const PAGES: &[(&str, Handler, &str)] = &[
     ("/", Handler::Index, ""),
     ("/ui", Handler::Index, ""),
-    ("/console", Handler::Observed, ""),
-    ("/replicas", Handler::Observed, ""),
-    ("/single-replicas", Handler::Observed, ""),
+    ("/console", Handler::Diagnostic, ""),
+    ("/replicas", Handler::Diagnostic, ""),
+    ("/single-replicas", Handler::Diagnostic, ""),
     (
         "/metrics",
         Handler::Metrics,
@@ -58,42 +58,42 @@ const PAGES: &[(&str, Handler, &str)] = &[
     ),
     (
         "/troubles",
-        Handler::Observed,
+        Handler::Diagnostic,
         "partitions that are damaged, read-only, offline or without space; ?format=json",
     ),
     (
         "/storage",
-        Handler::Observed,
+        Handler::Diagnostic,
         "data directories, object stores and upload backlogs, as JSON; ?topic=NAME",
     ),
     (
         "/connections",
-        Handler::Observed,
+        Handler::Diagnostic,
         "client connections and their activity; ?format=json",
     ),
     (
         "/clients",
-        Handler::Observed,
+        Handler::Diagnostic,
         "metrics reported by clients, with the broker's latency; ?format=json",
     ),
     (
         "/held-back",
-        Handler::Observed,
+        Handler::Diagnostic,
         "partitions where an open transaction blocks read_committed consumers; ?format=json",
     ),
     (
         "/hist",
-        Handler::Observed,
+        Handler::Diagnostic,
         "batch latency by stage; ?format=html, ?topic=NAME, ?brokers=all",
     ),
     (
         "/history",
-        Handler::Observed,
+        Handler::Diagnostic,
         "latency and traffic over the last hour, as JSON; ?stage=NAME, ?brokers=all",
     ),
     (
         "/slow",
-        Handler::Observed,
+        Handler::Diagnostic,
         "the slowest batches of the last ten minutes; ?brokers=all",
     ),
 ];
@@ -122,20 +122,20 @@ pub(super) async fn respond(console: &Console, request: &HttpRequest) -> Reply {
         true => Ok(None),
         false => visitors::admit(console, request).await,
     };
-    let visitor = match admitted {
-        Ok(visitor) => visitor,
+    let client = match admitted {
+        Ok(client) => client,
         Err(rejection) => return rejection,
     };
     match handler {
-        Some(Handler::Index) if request.accept.contains("text/html") => to_console(),
+        Some(Handler::Index) if request.accept.contains("text/html") => redirect_to_console(),
         Some(Handler::Index) if path == "/" => index(shard),
         Some(Handler::Health) => health(shard).await,
         Some(Handler::Readiness) => readiness(console, request).await,
         Some(Handler::Metrics) => metrics(shard, request).await,
-        Some(Handler::Observed) => {
+        Some(Handler::Diagnostic) => {
             diagnostic_page(
                 console,
-                visitor.as_ref(),
+                client.as_ref(),
                 &format!("{path}?{}", request.query),
             )
             .await
@@ -162,10 +162,10 @@ async fn readiness(console: &Console, request: &HttpRequest) -> Reply {
         readiness.not_ready = observe::not_in_sync(shard).await;
     }
     let has_names = !readiness.troubles.is_empty() || !readiness.certificates.is_empty();
-    if has_names && let Some(visitor) = admitted(console, request).await {
+    if has_names && let Some(client) = admitted(console, request).await {
         readiness
             .troubles
-            .retain(|it| may_describe(shard, visitor.as_ref(), &it.topic));
+            .retain(|it| may_describe(shard, client.as_ref(), &it.topic));
     } else {
         readiness.troubles.clear();
         readiness.certificates.clear();
@@ -185,8 +185,8 @@ async fn admitted(console: &Console, request: &HttpRequest) -> Option<Option<Htt
     visitors::admit(console, request).await.ok()
 }
 
-fn may_describe(shard: &Rc<Shard>, visitor: Option<&HttpClient>, topic: &str) -> bool {
-    visitor.is_none_or(|it| {
+fn may_describe(shard: &Rc<Shard>, client: Option<&HttpClient>, topic: &str) -> bool {
+    client.is_none_or(|it| {
         it.caller(shard)
             .can(Operation::Describe, Resource::topic(topic))
     })
@@ -198,7 +198,7 @@ fn not_found() -> Reply {
 }
 
 /// Redirects to the console. The location is relative so that it works under any proxy prefix.
-fn to_console() -> Reply {
+fn redirect_to_console() -> Reply {
     let message = "the console is at ui/\n";
     Reply::text(StatusCode::FOUND, message)
         .with("location", CONSOLE.trim_start_matches('/'))
@@ -218,8 +218,8 @@ fn index(shard: &Shard) -> Reply {
     Reply::text(StatusCode::OK, text)
 }
 
-async fn diagnostic_page(console: &Console, visitor: Option<&HttpClient>, target: &str) -> Reply {
-    let may_describe = |topic: &str| may_describe(&console.shard, visitor, topic);
+async fn diagnostic_page(console: &Console, client: Option<&HttpClient>, target: &str) -> Reply {
+    let may_describe = |topic: &str| may_describe(&console.shard, client, topic);
     let page = console.cluster_queries.page(target, &may_describe).await;
     let error = match page {
         Ok(Page { content_type, text }) => {

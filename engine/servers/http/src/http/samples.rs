@@ -32,7 +32,7 @@ impl<T> Samples<T> {
         &self,
         now: Instant,
         window: Duration,
-        check: Rc<T>,
+        sample: Rc<T>,
     ) -> Option<(Duration, Rc<T>)> {
         let mut samples = self.0.borrow_mut();
         let age = |sampled_at: &Instant| now.saturating_duration_since(*sampled_at);
@@ -46,12 +46,12 @@ impl<T> Samples<T> {
             .rev()
             .find(|(sampled_at, _)| age(sampled_at) >= window);
         let earlier = nearest.or_else(|| candidates().next());
-        let earlier = earlier.map(|(sampled_at, check)| (age(sampled_at), Rc::clone(check)));
+        let earlier = earlier.map(|(sampled_at, sample)| (age(sampled_at), Rc::clone(sample)));
         if samples
             .back()
             .is_none_or(|(sampled_at, _)| age(sampled_at) >= MIN_SAMPLE_INTERVAL)
         {
-            samples.push_back((now, check));
+            samples.push_back((now, sample));
             if samples.len() > MAX_SAMPLES {
                 samples.pop_front();
             }
@@ -69,14 +69,14 @@ mod tests {
         let (samples, started_at) = (Samples::default(), Instant::now());
         let second = Duration::from_secs(1);
         let window = 4 * second;
-        let inspect = |at: u32| {
+        let sample = |at: u32| {
             let earlier = samples.compare(started_at + second * at, window, Rc::new(at));
-            earlier.map(|(age, inspect)| (age.as_secs(), *inspect))
+            earlier.map(|(age, sample)| (age.as_secs(), *sample))
         };
-        assert_eq!(inspect(0), None);
-        assert_eq!(inspect(2), Some((2, 0)));
-        assert_eq!(inspect(5), Some((5, 0)));
-        assert_eq!(inspect(7), Some((5, 2)));
-        assert_eq!(inspect(60), None);
+        assert_eq!(sample(0), None);
+        assert_eq!(sample(2), Some((2, 0)));
+        assert_eq!(sample(5), Some((5, 0)));
+        assert_eq!(sample(7), Some((5, 2)));
+        assert_eq!(sample(60), None);
     }
 }

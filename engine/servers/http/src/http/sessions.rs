@@ -17,7 +17,7 @@ use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 
 /// Idle timeout of a session.
-const IDLE: Duration = Duration::from_secs(30 * 60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Maximum lifetime of a session.
 const MAX_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
@@ -47,7 +47,7 @@ struct Session {
     user: Principal,
     credential: Credential,
     started_at: Instant,
-    used: Instant,
+    last_used_at: Instant,
 }
 
 /// What a user logged in with. A session does not outlast it.
@@ -101,8 +101,8 @@ impl Sessions {
     /// Returns whether an address is blocked after too many failed logins.
     pub(super) fn is_blocked(&self, address: IpAddr) -> bool {
         let failures = self.failures.borrow();
-        let tried = failures.get(&address);
-        tried.is_some_and(|(since, count)| {
+        let entry = failures.get(&address);
+        entry.is_some_and(|(since, count)| {
             millrace_runtime::elapsed(*since) < MINUTE && *count >= FAILURES_PER_MINUTE
         })
     }
@@ -112,8 +112,8 @@ impl Sessions {
         let mut failures = self.failures.borrow_mut();
         failures.retain(|_, (since, _)| millrace_runtime::elapsed(*since) < MINUTE);
         if failures.len() < MAX_TRACKED_ADDRESSES {
-            let tried = failures.entry(address);
-            tried.or_insert((millrace_runtime::now(), 0)).1 += 1;
+            let entry = failures.entry(address);
+            entry.or_insert((millrace_runtime::now(), 0)).1 += 1;
         }
     }
 
@@ -128,12 +128,14 @@ impl Sessions {
             user,
             credential,
             started_at: now,
-            used: now,
+            last_used_at: now,
         };
         let mut sessions = self.sessions.borrow_mut();
         sessions.retain(|_, session| session.is_alive());
         if sessions.len() >= MAX_SESSIONS {
-            let idle = sessions.iter().min_by_key(|(_, session)| session.used);
+            let idle = sessions
+                .iter()
+                .min_by_key(|(_, session)| session.last_used_at);
             let idle = idle.map(|(token, _)| token.clone());
             idle.map(|token| sessions.remove(&token));
         }
@@ -149,7 +151,7 @@ impl Sessions {
             sessions.remove(token);
             return None;
         }
-        session.used = millrace_runtime::now();
+        session.last_used_at = millrace_runtime::now();
         Some(session.user.clone())
     }
 
@@ -170,7 +172,7 @@ impl Session {
     }
 
     fn is_alive(&self) -> bool {
-        millrace_runtime::elapsed(self.used) < IDLE
+        millrace_runtime::elapsed(self.last_used_at) < IDLE_TIMEOUT
             && millrace_runtime::elapsed(self.started_at) < MAX_LIFETIME
     }
 }
@@ -190,8 +192,8 @@ fn cookie_name(shard: &Shard) -> String {
 /// prefix.
 pub(super) fn cookie(shard: &Shard, request: &HttpRequest, token: &str) -> String {
     let name = cookie_name(shard);
-    let is_private = request.is_encrypted || request.header("x-forwarded-proto") == Some("https");
-    let secure = if is_private { "; Secure" } else { "" };
+    let is_https = request.is_encrypted || request.header("x-forwarded-proto") == Some("https");
+    let secure = if is_https { "; Secure" } else { "" };
     format!("{name}={token}; HttpOnly; SameSite=Strict{secure}")
 }
 

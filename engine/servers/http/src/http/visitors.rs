@@ -32,7 +32,7 @@ pub(super) struct HttpClient {
     pub(super) address: IpAddr,
     /// The access rules, if they are enforced.
     pub(super) rules: Option<Arc<Rules>>,
-    /// See [`locality::is_near`].
+    /// See [`locality::is_direct_loopback`].
     pub(super) is_local: bool,
 }
 
@@ -42,13 +42,13 @@ impl HttpClient {
         console: &Console,
         request: &HttpRequest,
     ) -> Result<Self, Problem> {
-        let address = request.from;
+        let address = request.client_address;
         let address = address.ok_or_else(|| unauthenticated("the connection has ended"))?;
         Ok(Self {
             login: Login::authenticate(console, request, address).await?,
             address,
             rules: console.shard.access().rules(),
-            is_local: locality::is_near(request),
+            is_local: locality::is_direct_loopback(request),
         })
     }
 
@@ -60,7 +60,7 @@ impl HttpClient {
         if let Some(login) = &self.login {
             login.check(console)?;
         }
-        Ok(names::may_use(
+        Ok(names::authorize_topic(
             shard,
             &self.caller(shard),
             Operation::Read,
@@ -129,11 +129,11 @@ async fn check_page(
     request: &HttpRequest,
 ) -> Result<Option<HttpClient>, Problem> {
     let shard = &console.shard;
-    let visitor = HttpClient::identify(console, request).await?;
-    let caller = visitor.caller(shard);
-    if visitor.login.is_some() {
+    let client = HttpClient::identify(console, request).await?;
+    let caller = client.caller(shard);
+    if client.login.is_some() {
         caller.authorize(Operation::Describe, Resource::CLUSTER)?;
-        return Ok(Some(visitor));
+        return Ok(Some(client));
     }
     let is_local = locality::is_local(request);
     if is_local && shard.access().trusts_local_callers() {
@@ -142,12 +142,12 @@ async fn check_page(
     let can_from =
         |address| Caller { address, ..caller }.can(Operation::Describe, Resource::CLUSTER);
     // An ACL for the loopback address does not admit the clients of a local proxy.
-    let is_relayed = visitor.address.is_loopback() && !is_local;
+    let is_relayed = client.address.is_loopback() && !is_local;
     let is_allowed = !shard.access().requires_logins()
-        && can_from(visitor.address)
+        && can_from(client.address)
         && (!is_relayed || can_from(Ipv4Addr::UNSPECIFIED.into()));
     match is_allowed {
-        true => Ok(Some(visitor)),
+        true => Ok(Some(client)),
         false => Err(unauthenticated(
             "this page is for users who may describe the cluster",
         )),

@@ -10,7 +10,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use hyper::header::HeaderName;
-use millrace_console::address::decoded;
+use millrace_console::address::percent_decode;
 use millrace_model::text::to_utf8;
 
 /// Maximum size of the file. Servers reject much smaller request heads.
@@ -72,7 +72,7 @@ fn parse_line(line: &str, headers: &mut Headers) -> Result<(), &'static str> {
     }
     for pair in line.split(',').filter(|pair| !pair.trim().is_empty()) {
         let (name, value) = pair.split_once('=').ok_or(USAGE)?;
-        add(name, &decoded(unquoted(value)), headers)?;
+        add(name, &percent_decode(unquoted(value)), headers)?;
     }
     Ok(())
 }

@@ -31,7 +31,7 @@ pub(super) fn from_text(page: &str, started: &str, now: &str) -> Vec<Value> {
             };
             metrics.extend(std::mem::replace(&mut family, next).into_json(started, now));
         } else if let Some(sample) = Sample::read(line) {
-            family.take(sample);
+            family.add_sample(sample);
         }
     }
     metrics.extend(family.into_json(started, now));
@@ -144,7 +144,7 @@ struct Histogram {
 }
 
 impl Family {
-    fn take(&mut self, sample: Sample<'_>) {
+    fn add_sample(&mut self, sample: Sample<'_>) {
         let Sample {
             name,
             mut labels,

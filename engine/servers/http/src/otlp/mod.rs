@@ -45,11 +45,11 @@ pub fn run(shard: &Rc<Shard>) {
     let interval = config.otlp_interval.0;
     let headers = config.otlp_headers.0.clone();
     let mut sender = Sender::new(&endpoint, headers, shard.broker(), SystemTime::now());
-    let sending = Rc::clone(shard);
+    let task_shard = Rc::clone(shard);
     shard.spawn_background(async move {
         loop {
             sleep(interval).await;
-            let Ok(data) = gather(&sending).await else {
+            let Ok(data) = gather(&task_shard).await else {
                 // A shard has stopped, so the broker is shutting down.
                 return;
             };

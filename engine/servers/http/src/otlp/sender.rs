@@ -19,7 +19,7 @@ pub(super) struct Sender {
     /// The file of headers. It is read for each request, so that credentials can be rotated.
     headers: Option<PathBuf>,
     broker: BrokerId,
-    started: SystemTime,
+    started_at: SystemTime,
     /// The acknowledgement time of the newest exported batch, in milliseconds since 1970.
     exported_until_ms: i64,
     metrics: Signal,
@@ -41,13 +41,13 @@ impl Sender {
         endpoint: &str,
         headers: Option<PathBuf>,
         broker: BrokerId,
-        started: SystemTime,
+        started_at: SystemTime,
     ) -> Self {
         Self {
             client: HttpClient::new(TIMEOUT),
             headers,
             broker,
-            started,
+            started_at,
             exported_until_ms: 0,
             metrics: Signal::new("metrics", endpoint),
             traces: Signal::new("traces", endpoint),
@@ -72,7 +72,7 @@ impl Sender {
 
     fn send_metrics(&mut self, resource: &[Value], data: &ExportData) {
         let now = nanos(SystemTime::now());
-        let broker_metrics = metrics::from_text(&data.metrics, &nanos(self.started), &now);
+        let broker_metrics = metrics::from_text(&data.metrics, &nanos(self.started_at), &now);
         let mut resources = vec![scoped(resource, "scopeMetrics", "metrics", broker_metrics)];
         for client in &data.clients {
             let (resource, reported) = (

@@ -11,7 +11,7 @@ use millrace_kafka::{
 use millrace_operations::operations::rules;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{Acl, AclFilter};
-use millrace_security::rules::{created_acl, deleted_filter, described_filter};
+use millrace_security::rules::{parse_acl_creation, parse_delete_filter, parse_describe_filter};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
 
@@ -24,7 +24,7 @@ pub(crate) async fn describe_acls(
     context: &RequestContext,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
-    let found = described_filter(&request)
+    let found = parse_describe_filter(&request)
         .and_then(|filter| rules::find(shard, &context.caller(), &filter));
     match found {
         Ok(found) => DescribeAclsResponse {
@@ -67,9 +67,9 @@ pub(crate) async fn create_acls(
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     let requested: Vec<Result<Acl, Rejection>> =
-        request.creations.iter().map(created_acl).collect();
-    let legal = requested.iter().flatten().cloned().collect();
-    let added = rules::replace(shard, &context.caller(), Vec::new(), legal).await;
+        request.creations.iter().map(parse_acl_creation).collect();
+    let valid = requested.iter().flatten().cloned().collect();
+    let added = rules::replace(shard, &context.caller(), Vec::new(), valid).await;
     let added = added.map(drop);
     let results = requested.into_iter().map(|requested| {
         let (error_code, error_message) = code_and_message(requested.and_then(|_| added.clone()));
@@ -90,14 +90,14 @@ pub(crate) async fn delete_acls(
     context: &RequestContext,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
-    let filters: Vec<_> = request.filters.iter().map(deleted_filter).collect();
-    let legal: Vec<_> = filters.iter().flatten().cloned().collect();
-    let mut removed = Vec::with_capacity(legal.len());
-    for run in AclFilter::runs(&legal) {
+    let filters: Vec<_> = request.filters.iter().map(parse_delete_filter).collect();
+    let valid: Vec<_> = filters.iter().flatten().cloned().collect();
+    let mut removed = Vec::with_capacity(valid.len());
+    for run in AclFilter::runs(&valid) {
         match rules::replace(shard, &context.caller(), run.to_vec(), Vec::new()).await {
             Ok(acls) => removed.extend(acls.into_iter().map(Ok)),
             Err(rejection) => {
-                removed.resize(legal.len(), Err(rejection));
+                removed.resize(valid.len(), Err(rejection));
                 break;
             }
         }

@@ -133,7 +133,7 @@ async fn replace(
     let requested =
         requested.map(|(name, _, value)| ((*name).to_owned(), value.map(str::to_owned)));
     let requested: Vec<Change> = requested.collect();
-    let present = resource.own().into_keys();
+    let present = resource.overrides().into_keys();
     let removed = present.filter(|name| requested.iter().all(|(requested, _)| requested != name));
     let removed: Vec<Change> = removed.map(|name| (name, None)).collect();
     let changes = removed.into_iter().chain(requested).collect();

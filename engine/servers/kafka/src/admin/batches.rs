@@ -40,7 +40,7 @@ pub(super) async fn in_batches<T, F: Future<Output = T>>(
             partitions = partitions.saturating_add(count);
             batch.push(change);
         }
-        results.extend(time_slice.awaiting(all(batch, batch_len)).await);
+        results.extend(time_slice.wait_for(all(batch, batch_len)).await);
         time_slice.proceed().await;
     }
     results

@@ -95,7 +95,7 @@ pub(crate) async fn describe_topic_partitions(
     if let Some(cursor) = &request.cursor
         && !is_valid(cursor, &request.topics)
     {
-        return rejected_pages(request.topics);
+        return invalid_cursor_response(request.topics);
     }
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let caller = context.caller();
@@ -135,7 +135,7 @@ pub(crate) async fn describe_topic_partitions(
             .map_or(0, |cursor| {
                 u32::try_from(cursor.partition_index).unwrap_or(0)
             });
-        response.topic(name.to_owned(), first);
+        response.add_topic(name.to_owned(), first);
         if response.next.is_some() {
             break;
         }
@@ -149,11 +149,11 @@ pub(crate) async fn describe_topic_partitions(
 
 /// Returns whether the cursor is valid for the requested topics.
 fn is_valid(cursor: &Cursor, topics: &[TopicRequest]) -> bool {
-    let is_among = topics.iter().any(|topic| topic.name == cursor.topic_name);
-    cursor.partition_index >= 0 && (topics.is_empty() || is_among)
+    let is_requested = topics.iter().any(|topic| topic.name == cursor.topic_name);
+    cursor.partition_index >= 0 && (topics.is_empty() || is_requested)
 }
 
-fn rejected_pages(topics: Vec<TopicRequest>) -> DescribeTopicPartitionsResponse {
+fn invalid_cursor_response(topics: Vec<TopicRequest>) -> DescribeTopicPartitionsResponse {
     let rejected = |topic: TopicRequest| DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::InvalidRequest as i16,
         name: Some(topic.name),
@@ -177,7 +177,7 @@ struct TopicPage<'a> {
 impl TopicPage<'_> {
     /// Adds the partitions of a topic starting at `first`. Sets the next cursor if they do not all
     /// fit.
-    fn topic(&mut self, name: String, first: u32) {
+    fn add_topic(&mut self, name: String, first: u32) {
         let topic_authorized_operations = self.caller.operations(Resource::topic(&name));
         if !(self.caller).has_permission(Operation::Describe, Resource::topic(&name)) {
             self.topics.push(DescribeTopicPartitionsResponseTopic {

@@ -8,7 +8,7 @@ mod derived;
 use std::convert::identity;
 use std::rc::Rc;
 
-use millrace_config::catalogue::{self, Change, Kind, Setting};
+use millrace_config::catalogue::{self, DynamicUpdateMode, Kind, Setting};
 use millrace_config::logging;
 use millrace_kafka::{
     ConfigResource, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -129,7 +129,7 @@ pub(super) fn topic_entries(
 
 /// Returns the sources of a topic setting, highest precedence first.
 fn topic_chain(layers: &Layers, name: &str, value: &str, is_override: bool) -> Vec<Layer> {
-    let mut chain = layers.default_of_topics(name).to_vec();
+    let mut chain = layers.topic_default_chain(name).to_vec();
     let nearest = match chain.first() {
         _ if is_override => Layer::new(name, value, ConfigSource::Topic),
         // The metadata leader is configured differently, and its default applies to all brokers.
@@ -209,7 +209,7 @@ struct DescribeOptions<'a> {
 }
 
 impl DescribeOptions<'_> {
-    fn key(&self, name: &str) -> bool {
+    fn is_requested(&self, name: &str) -> bool {
         self.keys.is_empty() || self.keys.contains(name)
     }
 
@@ -279,7 +279,7 @@ fn topic_configs(
         return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
     };
     let entries = topic_settings_of(shard, topic).entries().into_iter();
-    let requested = entries.filter(|(name, _)| options.key(name));
+    let requested = entries.filter(|(name, _)| options.is_requested(name));
     let described = requested.map(|(name, value)| {
         let setting = catalogue::topic(name).expect("a test compares both lists");
         let chain = topic_chain(layers, name, &value, overrides(topic, name));
@@ -308,18 +308,18 @@ fn broker_configs(
     name: &str,
     options: &DescribeOptions<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
-    let of_all = name.is_empty();
-    if !of_all {
+    let is_cluster_default = name.is_empty();
+    if !is_cluster_default {
         check_broker(shard, name)?;
     }
     let derived = derived::settings(&shard.config());
     let mut names = layers.names();
     names.extend(derived.iter().map(|layer| layer.name.clone()));
-    let described = names.into_iter().filter(|name| options.key(name));
+    let described = names.into_iter().filter(|name| options.is_requested(name));
     let described = described.filter_map(|name| {
         let computed = derived.iter().find(|layer| layer.name == name);
         let mut chain = computed.map_or_else(|| layers.chain(&name), |it| vec![it.clone()]);
-        if of_all {
+        if is_cluster_default {
             // Keep only cluster-wide dynamic defaults.
             chain.retain(|layer| layer.source == ConfigSource::DynamicDefaultBroker);
             chain.first()?;
@@ -327,7 +327,8 @@ fn broker_configs(
         let value = chain.first().map(|layer| layer.value.clone());
         let setting = match catalogue::broker(&name) {
             Some(setting) => SettingAttributes {
-                read_only: setting.row.change == Change::ReadOnly || setting.row.alias_of.is_some(),
+                read_only: setting.row.update_mode == DynamicUpdateMode::ReadOnly
+                    || setting.row.alias_of.is_some(),
                 ..SettingAttributes::of(setting, options)
             },
             None => SettingAttributes {
@@ -348,7 +349,7 @@ fn broker_configs(
 /// Returns the broker's log levels by module.
 fn loggers(options: &DescribeOptions<'_>) -> Vec<DescribeConfigsResourceResult> {
     let loggers = logging::loggers().into_iter();
-    let requested = loggers.filter(|(name, _)| options.key(name));
+    let requested = loggers.filter(|(name, _)| options.is_requested(name));
     let described = requested.map(|(name, level)| DescribeConfigsResourceResult {
         name,
         value: Some(level),
@@ -388,7 +389,7 @@ fn named_configs(
     let cluster = shard.metadata().cluster();
     let overrides = cluster.named_configs(&owner);
     let settings = settings.into_iter();
-    let requested = settings.filter(|setting| options.key(setting.row.name));
+    let requested = settings.filter(|setting| options.is_requested(setting.row.name));
     let described = requested.map(|setting| {
         let row = setting.row;
         let default = row.defaults_from.first();

@@ -44,10 +44,10 @@ pub(crate) async fn elect_leaders(
             };
         }
     };
-    let names_all = request.topic_partitions.is_none();
+    let requests_all = request.topic_partitions.is_none();
     let requested = match request.topic_partitions {
         Some(topics) => requested_partitions(shard, topics).await,
-        None => needed(shard, kind).await,
+        None => needed_elections(shard, kind).await,
     };
     let logs: Vec<LogId> = requested
         .iter()
@@ -65,9 +65,9 @@ pub(crate) async fn elect_leaders(
     {
         pace.step().await;
         let result = log.and_then(|_| elected.next().expect("there is one outcome per partition"));
-        let is_needless =
+        let is_not_needed =
             matches!(&result, Err(rejection) if rejection.code == ErrorCode::ElectionNotNeeded);
-        if names_all && is_needless {
+        if requests_all && is_not_needed {
             continue;
         }
         let (error_code, error_message) = code_and_message(result);
@@ -113,7 +113,7 @@ async fn requested_partitions(
 }
 
 /// Returns the partitions that need an election, according to this broker's metadata.
-async fn needed(shard: &Shard, kind: ElectionKind) -> Vec<PartitionElection> {
+async fn needed_elections(shard: &Shard, kind: ElectionKind) -> Vec<PartitionElection> {
     let is_needed = |partition: &Partition| match kind {
         ElectionKind::Preferred => partition.leader != partition.target().first().copied(),
         ElectionKind::Unclean => partition.leader.is_none(),

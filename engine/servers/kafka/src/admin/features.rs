@@ -64,7 +64,7 @@ pub(crate) fn with_features(
         max_version_level: version,
         min_version_level: version,
     });
-    let is_founded = cluster.id().is_some();
+    let is_bootstrapped = cluster.id().is_some();
     let metadata = FinalizedFeatureKey {
         name: METADATA_VERSION.to_owned(),
         max_version_level: METADATA_LEVEL,
@@ -91,14 +91,14 @@ pub(crate) fn with_features(
                 max_version: METADATA_LEVEL,
             },
         ],
-        finalized_features_epoch: match is_founded {
+        finalized_features_epoch: match is_bootstrapped {
             true => i64::try_from(cluster.applied().0).unwrap_or(i64::MAX),
             false => -1,
         },
-        finalized_features: finalized.filter(|_| is_founded).collect(),
+        finalized_features: finalized.filter(|_| is_bootstrapped).collect(),
         ..response
     };
-    let has_groups = is_founded && check_group_features(cluster).is_ok();
+    let has_groups = is_bootstrapped && check_group_features(cluster).is_ok();
     for (name, level) in GROUP_FEATURES {
         response.supported_features.push(SupportedFeatureKey {
             name: name.to_owned(),
@@ -138,8 +138,8 @@ pub(crate) async fn update_features(
             .map(|update| requested_change(&cluster, update).map(drop))
             .collect()
     };
-    let is_legal = results.iter().all(Result::is_ok);
-    if is_legal && !request.validate_only {
+    let is_valid = results.iter().all(Result::is_ok);
+    if is_valid && !request.validate_only {
         for (update, result) in request.feature_updates.iter().zip(&mut results) {
             *result = set(shard, context, update).await;
         }

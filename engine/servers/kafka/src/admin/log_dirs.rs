@@ -28,7 +28,7 @@ pub(crate) async fn describe_log_dirs(
     _: &RequestContext,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let requested = requested(shard, &request).await;
+    let requested = requested_partitions(shard, &request).await;
     let logs = requested.into_values().flatten();
     let replicas = match directories::measure(shard, logs).await {
         Ok(replicas) => replicas,
@@ -113,7 +113,10 @@ fn topic_result(topic: &AlterReplicaLogDirTopic, code: ErrorCode) -> AlterReplic
 type PartitionsByTopic = BTreeMap<Arc<str>, BTreeSet<LogId>>;
 
 /// Returns the requested partitions that have a replica on this broker.
-async fn requested(shard: &Shard, request: &DescribeLogDirsRequest) -> PartitionsByTopic {
+async fn requested_partitions(
+    shard: &Shard,
+    request: &DescribeLogDirsRequest,
+) -> PartitionsByTopic {
     let cluster = shard.metadata().cluster().clone();
     let (mut selected, mut pace) = (PartitionsByTopic::new(), shard.pace());
     let mut add = |topic: &ClusterTopic, partition: u32| {
@@ -121,7 +124,7 @@ async fn requested(shard: &Shard, request: &DescribeLogDirsRequest) -> Partition
             topic: topic.id,
             partition: PartitionId(partition),
         };
-        if partition < partition_count(topic) && shard.metadata().is_held(log) {
+        if partition < partition_count(topic) && shard.metadata().has_replica(log) {
             let logs = selected.entry(Arc::clone(&topic.name)).or_default();
             logs.insert(log);
         }

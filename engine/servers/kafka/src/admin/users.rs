@@ -9,7 +9,7 @@ use millrace_kafka::{
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult, ScramCredentialInfo,
 };
 use millrace_model::ErrorCode;
-use millrace_operations::operations::users::{self, Login};
+use millrace_operations::operations::users::{self, CredentialParameters};
 use millrace_replication::Rejection;
 use millrace_security::credentials::validate;
 use millrace_shard::shard::Shard;
@@ -45,8 +45,8 @@ pub(crate) async fn describe_users(
     };
     let results = names.into_iter().map(|user| {
         // The request was already authorized as a whole.
-        let logins = users::logins(shard, &caller, &user).unwrap_or_default();
-        let (code, reason) = match (duplicates.contains(&user), logins.is_empty()) {
+        let credentials = users::credential_parameters(shard, &caller, &user).unwrap_or_default();
+        let (code, reason) = match (duplicates.contains(&user), credentials.is_empty()) {
             (true, _) => (
                 ErrorCode::DuplicateResource,
                 Some("the user is in the request twice"),
@@ -54,12 +54,12 @@ pub(crate) async fn describe_users(
             (false, true) => (ErrorCode::ResourceNotFound, Some("there is no such user")),
             (false, false) => (ErrorCode::None, None),
         };
-        let logins = logins.into_iter().filter(|_| code == ErrorCode::None);
+        let credentials = credentials.into_iter().filter(|_| code == ErrorCode::None);
         DescribeUserScramCredentialsResult {
             user,
             error_code: code as i16,
             error_message: reason.map(str::to_owned),
-            credential_infos: logins.map(credential_to_wire).collect(),
+            credential_infos: credentials.map(credential_to_wire).collect(),
         }
     });
     DescribeUserScramCredentialsResponse {
@@ -69,10 +69,10 @@ pub(crate) async fn describe_users(
     }
 }
 
-fn credential_to_wire(login: Login) -> ScramCredentialInfo {
+fn credential_to_wire(credential: CredentialParameters) -> ScramCredentialInfo {
     ScramCredentialInfo {
-        mechanism: login.mechanism.number(),
-        iterations: i32::try_from(login.iterations).unwrap_or(i32::MAX),
+        mechanism: credential.mechanism.number(),
+        iterations: i32::try_from(credential.iterations).unwrap_or(i32::MAX),
     }
 }
 

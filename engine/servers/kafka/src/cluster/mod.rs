@@ -84,7 +84,11 @@ fn check_api_versions(
         &request.client_software_name,
         &request.client_software_version,
     ];
-    if version >= 3 && !software.into_iter().all(|name| is_software(name)) {
+    if version >= 3
+        && !software
+            .into_iter()
+            .all(|name| is_valid_software_name(name))
+    {
         return Err(ErrorCode::InvalidRequest);
     }
     match (&request.cluster_id, request.node_id) {
@@ -97,7 +101,7 @@ fn check_api_versions(
 
 /// Returns whether Kafka accepts this as a client software name or version: letters, digits, dots
 /// and dashes, starting and ending with a letter or digit.
-fn is_software(name: &str) -> bool {
+fn is_valid_software_name(name: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-');
     let ends = [name.bytes().next(), name.bytes().next_back()];
     name.len() <= MAX_SOFTWARE_LEN
@@ -214,11 +218,11 @@ async fn coordinator(
     let result = match key_type {
         KEY_TYPE_GROUP => {
             let result = Groups::of(shard).coordinator_of(&key).await;
-            at(shard, context, result)
+            with_address(shard, context, result)
         }
         KEY_TYPE_TRANSACTION => {
             let result = transactions::coordinator_of(shard, &context.caller(), &key).await;
-            at(shard, context, result)
+            with_address(shard, context, result)
         }
         _ => Err(Rejection::new(
             ErrorCode::InvalidRequest,
@@ -245,7 +249,7 @@ async fn coordinator(
 }
 
 /// Adds the Kafka address to the result of a coordinator lookup.
-fn at(
+fn with_address(
     shard: &Shard,
     context: &RequestContext,
     result: Result<BrokerId, Rejection>,
@@ -322,11 +326,11 @@ mod tests {
     #[test]
     fn client_software_names_follow_the_kafka_rule() {
         for name in ["librdkafka", "apache-kafka-java", "3.9.0", "a", "2.0.2-RC1"] {
-            assert!(is_software(name), "{name}");
+            assert!(is_valid_software_name(name), "{name}");
         }
         for name in ["", "-a", "a.", "a b", "ä", "a/b"] {
-            assert!(!is_software(name), "{name:?}");
+            assert!(!is_valid_software_name(name), "{name:?}");
         }
-        assert!(!is_software(&"a".repeat(MAX_SOFTWARE_LEN + 1)));
+        assert!(!is_valid_software_name(&"a".repeat(MAX_SOFTWARE_LEN + 1)));
     }
 }

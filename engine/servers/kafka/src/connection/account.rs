@@ -13,7 +13,7 @@ use millrace_model::Timestamp;
 use millrace_net::{TcpConnection, TimeSlice};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::Connected;
+use millrace_shard::shard::services::ListedConnection;
 
 use super::Connection;
 use crate::KafkaShard;
@@ -26,7 +26,7 @@ pub(super) struct ConnectionStats {
     since: Timestamp,
     started_at: Instant,
     /// When the last request was fully received.
-    last: Instant,
+    last_request_at: Instant,
     requests: u64,
     client_id: Option<String>,
     /// Name and version of the client's library.
@@ -42,7 +42,7 @@ impl Default for ConnectionStats {
         Self {
             since: clock::timestamp(),
             started_at: now,
-            last: now,
+            last_request_at: now,
             requests: 0,
             client_id: None,
             software: None,
@@ -54,14 +54,14 @@ impl Default for ConnectionStats {
 
 impl ConnectionStats {
     /// Records a request that was fully received at `received_at`.
-    pub(super) fn note(
+    pub(super) fn record_request(
         &mut self,
         client_id: Option<&str>,
         request: &Request,
         received_at: Instant,
     ) {
         self.requests += 1;
-        self.last = received_at;
+        self.last_request_at = received_at;
         if self.client_id.is_none() {
             self.client_id = client_id.map(truncate);
         }
@@ -92,7 +92,7 @@ impl ConnectionStats {
     }
 
     /// Returns whether a group member uses this connection.
-    pub(super) fn is_of_a_member(&self) -> bool {
+    pub(super) fn is_group_member(&self) -> bool {
         self.group.is_some()
     }
 
@@ -102,7 +102,7 @@ impl ConnectionStats {
         }
     }
 
-    /// Takes the account for the next shard, including the bytes transferred on this one.
+    /// Takes the statistics for the next shard, including the bytes transferred on this one.
     pub(super) fn take_for_handoff(&mut self, socket: &TcpConnection) -> Self {
         let (received, sent) = self.previous_bytes;
         Self {
@@ -117,7 +117,7 @@ fn truncate(text: &str) -> String {
 }
 
 /// Lists the Kafka connections of a shard.
-pub(crate) async fn connected(shard: &Rc<Shard>) -> Vec<Connected> {
+pub(crate) async fn list_connections(shard: &Rc<Shard>) -> Vec<ListedConnection> {
     let (mut entries, mut time_slice) = (Vec::new(), TimeSlice::default());
     for connection in shard.service::<KafkaShard>().connections().all() {
         if let Some(connection) = connection.upgrade() {
@@ -129,33 +129,33 @@ pub(crate) async fn connected(shard: &Rc<Shard>) -> Vec<Connected> {
 }
 
 impl Connection {
-    fn describe(&self) -> Connected {
+    fn describe(&self) -> ListedConnection {
         let (handoff, now) = (self.handoff.borrow(), millrace_runtime::now());
-        let account = &handoff.account;
-        let (software, software_version) = account.software.as_deref().cloned().unzip();
+        let stats = &handoff.stats;
+        let (software, software_version) = stats.software.as_deref().cloned().unzip();
         let seconds = |since| now.saturating_duration_since(since).as_secs_f64();
         let in_flight = self.in_flight.get() as u64;
         let path = self.socket.path();
-        Connected {
+        ListedConnection {
             id: 0,
             entry: ConnectionEntry {
                 protocol: "kafka".to_owned(),
                 peer: self.socket.peer().to_string(),
                 shard: self.shard.id().0,
-                client_id: account.client_id.clone(),
+                client_id: stats.client_id.clone(),
                 software,
                 software_version,
-                group: account.group.clone(),
+                group: stats.group.clone(),
                 broker: None,
                 round_trip_us: path.round_trip.as_micros() as u64,
                 unsent_bytes: path.unsent_bytes,
-                since_ms: account.since.0,
-                age_seconds: seconds(account.started_at),
-                idle_seconds: seconds(account.last),
-                requests: account.requests,
-                answered: account.requests.saturating_sub(in_flight),
-                bytes_in: account.previous_bytes.0 + self.socket.received(),
-                bytes_out: account.previous_bytes.1 + self.socket.sent(),
+                since_ms: stats.since.0,
+                age_seconds: seconds(stats.started_at),
+                idle_seconds: seconds(stats.last_request_at),
+                requests: stats.requests,
+                answered: stats.requests.saturating_sub(in_flight),
+                bytes_in: stats.previous_bytes.0 + self.socket.received(),
+                bytes_out: stats.previous_bytes.1 + self.socket.sent(),
                 ..ConnectionEntry::default()
             },
         }
@@ -172,10 +172,10 @@ mod tests {
 
     #[test]
     fn a_group_is_reported_while_its_member_is_active() {
-        let mut account = ConnectionStats::default();
+        let mut stats = ConnectionStats::default();
         let mut after = |request: Request| {
-            account.note(Some("c"), &request, Instant::now());
-            account.group.clone()
+            stats.record_request(Some("c"), &request, Instant::now());
+            stats.group.clone()
         };
         let heartbeat = |group: &str, member_epoch| ConsumerGroupHeartbeatRequest {
             group_id: group.to_owned(),
@@ -191,27 +191,27 @@ mod tests {
         assert_eq!(after(LeaveGroupRequest::default().into()), None);
         assert_eq!(after(heartbeat("h", 0).into()).as_deref(), Some("h"));
         assert_eq!(after(heartbeat("h", -1).into()), None);
-        assert_eq!(account.requests, 5);
-        assert_eq!(account.client_id.as_deref(), Some("c"));
-        assert_eq!(account.software, None);
+        assert_eq!(stats.requests, 5);
+        assert_eq!(stats.client_id.as_deref(), Some("c"));
+        assert_eq!(stats.software, None);
     }
 
     #[test]
     fn long_names_are_truncated() {
         let long = "\u{e9}".repeat(10_000);
-        let mut account = ConnectionStats::default();
+        let mut stats = ConnectionStats::default();
         let request = ApiVersionsRequest {
             client_software_name: long.clone(),
             client_software_version: long.clone(),
             ..Default::default()
         };
-        account.note(Some(&long), &request.into(), Instant::now());
+        stats.record_request(Some(&long), &request.into(), Instant::now());
         let char_count = |text: &str| text.chars().count();
         assert_eq!(
-            account.client_id.as_deref().map(char_count),
+            stats.client_id.as_deref().map(char_count),
             Some(MAX_NAME_CHARS)
         );
-        let (name, version) = account.software.as_deref().cloned().unwrap_or_default();
+        let (name, version) = stats.software.as_deref().cloned().unwrap_or_default();
         assert_eq!(
             (char_count(&name), char_count(&version)),
             (MAX_NAME_CHARS, MAX_NAME_CHARS)

@@ -19,7 +19,7 @@ pub(super) struct Arrivals {
 
 impl Arrivals {
     /// Records a request other than Fetch. Also used to make waiting requests complete soon.
-    pub(super) fn note(&self) {
+    pub(super) fn record_non_fetch(&self) {
         self.others.set(self.others.get() + 1);
         self.record_fetch();
     }
@@ -73,10 +73,10 @@ impl LaterRequests {
             .await;
     }
 
-    async fn until(&self, is_so: impl Fn(&Arrivals) -> bool) {
+    async fn until(&self, condition: impl Fn(&Arrivals) -> bool) {
         loop {
             let notified = self.arrivals.arrival.notified();
-            if is_so(&self.arrivals) {
+            if condition(&self.arrivals) {
                 return;
             }
             notified.await;
@@ -92,11 +92,11 @@ mod tests {
     #[test]
     fn a_request_is_notified_only_of_later_requests() {
         let arrivals = Rc::<Arrivals>::default();
-        arrivals.note();
+        arrivals.record_non_fetch();
         let later_requests = arrivals.later_requests();
         let mut arrived = std::pin::pin!(later_requests.clone().arrived());
         assert!(block_on(poll_once(&mut arrived)).is_none());
-        arrivals.note();
+        arrivals.record_non_fetch();
         assert!(block_on(poll_once(&mut arrived)).is_some());
         let late = block_on(poll_once(later_requests.arrived()));
         assert!(late.is_some(), "a late waiter is woken immediately");
@@ -111,7 +111,7 @@ mod tests {
         arrivals.record_fetch();
         assert!(block_on(poll_once(later_requests.arrived())).is_some());
         assert!(block_on(poll_once(&mut other)).is_none());
-        arrivals.note();
+        arrivals.record_non_fetch();
         assert!(block_on(poll_once(&mut other)).is_some());
     }
 }

@@ -217,7 +217,7 @@ impl<'a> Frames<'a> {
             }
         }
         let (bytes, memory) = self.body(len).await?;
-        self.watch.done();
+        self.watch.finish();
         self.socket.record_read(len);
         let received = (PREFIX_LEN + len) as u64;
         self.shard.metrics().add(Counter::KafkaBytesIn, received);
@@ -234,11 +234,12 @@ impl<'a> Frames<'a> {
     /// shard that takes over the connection.
     pub(super) fn unprocessed(&mut self, frame: &Bytes) -> BytesMut {
         let len = i32::try_from(frame.len()).expect("a frame's length fits in 31 bits");
-        let mut unserved = BytesMut::with_capacity(PREFIX_LEN + frame.len() + self.pending.len());
-        unserved.put_i32(len);
-        unserved.extend_from_slice(frame);
-        unserved.extend_from_slice(&self.pending);
-        unserved
+        let mut unprocessed =
+            BytesMut::with_capacity(PREFIX_LEN + frame.len() + self.pending.len());
+        unprocessed.put_i32(len);
+        unprocessed.extend_from_slice(frame);
+        unprocessed.extend_from_slice(&self.pending);
+        unprocessed
     }
 
     /// Returns when the frame whose length was just read reached the machine.
@@ -293,19 +294,19 @@ impl<'a> Frames<'a> {
             self.pending.advance(len);
             return Ok((bytes, memory));
         }
-        let mut body = kafka.frame_memory(len.min(self.reservable().max(granted)).min(RESERVED));
+        let mut body = kafka.frame_buffer(len.min(self.reservable().max(granted)).min(RESERVED));
         let buffered_len = self.pending.len().min(len);
         body.extend_from_slice(&self.pending[..buffered_len]);
         self.pending.advance(buffered_len);
         self.watch.begin(millrace_runtime::now());
-        self.watch.holds(HeldMemory::Budget(granted));
+        self.watch.set_memory(HeldMemory::Budget(granted));
         while body.len() < len {
             check_length(&body, len)?;
             if body.len() >= granted {
                 granted = self.next_grant(granted, len, &mut memory).await?;
                 self.watch.begin(millrace_runtime::now());
                 self.watch
-                    .holds(HeldMemory::Budget(match memory._overdraft {
+                    .set_memory(HeldMemory::Budget(match memory._overdraft {
                         None => granted,
                         // Holding the overdraft blocks all other readers.
                         Some(_) => self.shard.budget().limit(),
@@ -343,7 +344,7 @@ impl<'a> Frames<'a> {
         }
         self.shard.metrics().count(Counter::BudgetWaits);
         // Time spent waiting for memory does not count as a client stall.
-        self.watch.done();
+        self.watch.finish();
         Ok(budget.acquire(len).await?)
     }
 
@@ -363,7 +364,7 @@ impl<'a> Frames<'a> {
             return Ok(granted + piece);
         }
         self.shard.metrics().count(Counter::BudgetWaits);
-        self.watch.done();
+        self.watch.finish();
         memory._overdraft = Some(self.shard.service::<KafkaShard>().overdraft().await?);
         Ok(len)
     }
@@ -400,19 +401,19 @@ impl<'a> Frames<'a> {
                 self.pending.reserve(read_ahead);
             }
             let pending = ReadBuffer {
-                of: &mut self.pending,
+                bytes: &mut self.pending,
                 len: read_ahead,
             };
             let read = match &mut body {
                 _ if std::mem::take(&mut self.is_drained) => None,
                 Some(body) => self
                     .socket
-                    .try_read([ReadBuffer { of: body, len }, pending])?,
+                    .try_read([ReadBuffer { bytes: body, len }, pending])?,
                 None => self.socket.try_read([pending])?,
             };
             if let Some(read) = read {
                 self.is_drained = read < len + read_ahead;
-                self.watch.moved(read);
+                self.watch.record_transferred(read);
                 self.time_slice.proceed().await;
                 return Ok(read);
             }
@@ -430,7 +431,7 @@ impl<'a> Frames<'a> {
                 self.watch.stalled().await;
                 Err(ReadEnd::Stalled)
             };
-            self.time_slice.awaiting(or(readable, stalled)).await?;
+            self.time_slice.wait_for(or(readable, stalled)).await?;
         }
     }
 }

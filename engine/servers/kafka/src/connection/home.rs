@@ -61,7 +61,7 @@ pub(crate) struct Handoff {
     /// The authentication state.
     pub(super) login: Login,
     /// Statistics and client identity.
-    pub(super) account: ConnectionStats,
+    pub(super) stats: ConnectionStats,
 }
 
 impl Handoff {
@@ -77,7 +77,7 @@ impl Handoff {
             share_sessions: None,
             moves: 0,
             login: Login::default(),
-            account: ConnectionStats::default(),
+            stats: ConnectionStats::default(),
         }
     }
 
@@ -104,7 +104,7 @@ impl Handoff {
             share_sessions: self.share_sessions.take(),
             moves: self.moves + 1,
             login: std::mem::take(&mut self.login),
-            account: self.account.take_for_handoff(socket),
+            stats: self.stats.take_for_handoff(socket),
         }
     }
 }

@@ -50,7 +50,7 @@ use crate::dispatch::{self, Decoded};
 use crate::{issuer, logins};
 
 /// Time allowed from a client's first byte to the end of its login.
-const LOGIN_TIME: Duration = Duration::from_secs(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The mechanism name logged for certificate authentication.
 const CERTIFICATE: &str = "certificate";
@@ -133,10 +133,10 @@ impl Login {
         };
         let (key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
         // A SASL login replaces the identity from the client certificate.
-        let is_known =
+        let is_by_certificate =
             |session: &mut Session| session.mechanism().is_none() && session.principal().is_some();
         if starts_login {
-            self.session.take_if(is_known);
+            self.session.take_if(is_by_certificate);
         }
         if self.session.is_none() && !requires_login && !starts_login {
             return Admission::Serve;
@@ -149,7 +149,7 @@ impl Login {
     fn now(&self, at: Instant) -> Now {
         let monotonic_ms = at.saturating_duration_since(self.started_at).as_millis();
         Now {
-            steady_ms: u64::try_from(monotonic_ms).unwrap_or(u64::MAX),
+            monotonic_ms: u64::try_from(monotonic_ms).unwrap_or(u64::MAX),
             unix_ms: clock::timestamp().0,
         }
     }
@@ -174,7 +174,7 @@ impl Connection {
                 now
             }
         };
-        let remaining = LOGIN_TIME.saturating_sub(millrace_runtime::elapsed(first_bytes_at));
+        let remaining = LOGIN_TIMEOUT.saturating_sub(millrace_runtime::elapsed(first_bytes_at));
         let timeout = async {
             sleep(remaining).await;
             Err(ReadEnd::LoginTimeout)
@@ -253,13 +253,13 @@ impl Connection {
         match user {
             Ok(user) => {
                 let attempt = self.attempt(Some(user.name()), CERTIFICATE);
-                self.shard.audit().logged_in(attempt);
+                self.shard.audit().record_login(attempt);
                 login.session = Some(Session::preauthenticated(user));
                 ControlFlow::Continue(())
             }
             Err(reason) => {
                 let attempt = self.attempt(None, CERTIFICATE);
-                self.shard.audit().login_rejected(attempt, &reason);
+                self.shard.audit().record_failed_login(attempt, &reason);
                 // On the default port, the client can still log in by SASL.
                 match listener.protocol {
                     ListenerProtocol::Adaptive
@@ -306,7 +306,7 @@ impl Connection {
             // No other request is allowed during a SASL exchange.
             _ => return ControlFlow::Break(StopReason::Close),
         };
-        self.arrivals.note();
+        self.arrivals.record_non_fetch();
         self.respond_immediately(header.version, header.correlation_id, &response)?;
         match closes {
             true => {
@@ -323,7 +323,7 @@ impl Connection {
         let is_local = self.socket.peer().ip().to_canonical().is_loopback();
         let is_private = is_local || self.socket.has_tls();
         let has_issuer = self.shard.access().setup().has_issuer;
-        let offered = logins::offered(&self.listener(), has_issuer, is_private);
+        let offered = logins::offered_mechanisms(&self.listener(), has_issuer, is_private);
         let session = &mut self.handoff.borrow_mut().login.session;
         let session = session.get_or_insert_default();
         session.handshake(version, &request.mechanism, &offered)
@@ -338,7 +338,7 @@ impl Connection {
         }
         let len = u32::try_from(response.auth_bytes.len()).expect("a SASL reply is short");
         let reply = [&len.to_be_bytes()[..], &response.auth_bytes[..]].concat();
-        self.arrivals.note();
+        self.arrivals.record_non_fetch();
         self.put(self.responses.reserve(), vec![reply.into()], false);
         ControlFlow::Continue(())
     }
@@ -361,7 +361,7 @@ impl Connection {
         }
     }
 
-    /// Waits for the keys of the configured issuer. Returns whether a token can be judged.
+    /// Waits for the keys of the configured issuer. Returns whether a token can be verified.
     async fn wait_for_keys(&self) -> bool {
         let logins = self.shard.service::<Logins>();
         let can_verify = || logins.accepts_tokens() || !self.shard.access().setup().has_issuer;
@@ -380,7 +380,7 @@ impl Connection {
                 let login = &mut self.handoff.borrow_mut().login;
                 let now = login.now(millrace_runtime::now());
                 let session = login.session.get_or_insert_default();
-                if let Some(claimed) = session.claimed(message) {
+                if let Some(claimed) = session.claimed_user(message) {
                     login.claimed = claimed;
                 }
                 session.authenticate(now, message, nonce, verifiers)
@@ -402,7 +402,7 @@ impl Connection {
         };
         let mechanism = mechanism.map_or("none", Mechanism::name);
         if let Some(failure) = &response.failure {
-            self.rejected_login(mechanism, failure);
+            self.record_rejected_login(mechanism, failure);
             sleep(logins::REJECTION_DELAY).await;
         } else if response.code == ErrorCode::None && self.attempted_mechanism().is_none() {
             let handoff = self.handoff.borrow();
@@ -412,11 +412,11 @@ impl Connection {
                 .token()
                 .map_or(mechanism, |_| DELEGATION_TOKEN);
             let attempt = self.attempt(user, mechanism);
-            self.shard.audit().logged_in(attempt);
+            self.shard.audit().record_login(attempt);
         }
         // The cached permissions and quotas belong to the previous user.
         self.permissions.take();
-        self.throttle.forget();
+        self.throttle.clear_cached_quotas();
         Ok(response)
     }
 
@@ -439,10 +439,10 @@ impl Connection {
         }
     }
 
-    fn rejected_login(&self, mechanism: &'static str, failure: &LoginFailure) {
+    fn record_rejected_login(&self, mechanism: &'static str, failure: &LoginFailure) {
         let claimed = self.handoff.borrow().login.claimed.clone();
         let attempt = self.attempt(Some(&claimed), mechanism);
-        self.shard.audit().login_rejected(attempt, failure);
+        self.shard.audit().record_failed_login(attempt, failure);
         if let LoginFailure::Token(TokenError::UnknownKey(_)) = failure {
             issuer::report_missing_key(&self.shard);
         }

@@ -60,7 +60,7 @@ use super::dispatch::{self, Decoded, Reply};
 use super::listener::{self, ServedListener};
 use super::{fetch, groups, guard, large};
 use crate::KafkaShard;
-pub(crate) use account::connected;
+pub(crate) use account::list_connections;
 use arrivals::Arrivals;
 pub(crate) use arrivals::LaterRequests;
 use fetching::FetchSlot;
@@ -239,26 +239,26 @@ impl Connection {
     /// the previous call, so only one periodic caller may use it.
     pub(super) fn is_idle(&self, now: Instant, limit: Duration) -> bool {
         let (last_traffic, since) = self.idle_since.get();
-        let moved = self.socket.traffic();
-        let is_quiet = moved == last_traffic && self.in_flight.get() == 0;
+        let traffic = self.socket.traffic();
+        let is_quiet = traffic == last_traffic && self.in_flight.get() == 0;
         let since = since.filter(|_| is_quiet).unwrap_or(now);
-        self.idle_since.set((moved, Some(since)));
+        self.idle_since.set((traffic, Some(since)));
         now.duration_since(since) >= limit
     }
 
     /// Reads and starts requests. Returns when the connection is to be closed.
     async fn read(self: &Rc<Self>, fetch: &FetchSlot) {
-        let unserved = std::mem::take(&mut self.handoff.borrow_mut().unprocessed);
-        let mut frames = Frames::new(&self.shard, &self.socket, &self.listener, unserved);
+        let unprocessed = std::mem::take(&mut self.handoff.borrow_mut().unprocessed);
+        let mut frames = Frames::new(&self.shard, &self.socket, &self.listener, unprocessed);
         let reading = async {
             loop {
-                self.room().await;
-                let frame = match self.unmuted(&mut frames).await {
+                self.wait_for_capacity().await;
+                let frame = match self.wait_until_unmuted(&mut frames).await {
                     Ok(()) => self.next_frame(&mut frames).await,
                     Err(end) => Err(end),
                 };
                 match frame {
-                    Ok(Some(frame)) => match self.begin(frame, fetch).await {
+                    Ok(Some(frame)) => match self.start_request(frame, fetch).await {
                         ControlFlow::Continue(()) => {}
                         ControlFlow::Break(StopReason::Close) => return AfterReading::Close,
                         ControlFlow::Break(StopReason::CloseAfterError) => {
@@ -281,7 +281,7 @@ impl Connection {
         };
         let draining = async {
             self.shard.draining().wait().await;
-            self.arrivals.note();
+            self.arrivals.record_non_fetch();
             AfterReading::Drain(DRAIN_TIMEOUT)
         };
         match or(reading, draining).await {
@@ -291,12 +291,12 @@ impl Connection {
                 self.responses.close();
                 sleep(time).await;
             }
-            AfterReading::Move(to, unserved) => self.move_to(to, unserved).await,
+            AfterReading::Move(to, unprocessed) => self.move_to(to, unprocessed).await,
         }
     }
 
     /// Hands the socket over to another shard.
-    async fn move_to(&self, to: ShardId, unserved: BytesMut) {
+    async fn move_to(&self, to: ShardId, unprocessed: BytesMut) {
         let socket = match self.socket.leave() {
             Ok(socket) => socket,
             Err(error) => {
@@ -308,7 +308,7 @@ impl Connection {
         let handoff = self
             .handoff
             .borrow_mut()
-            .take_for_move(unserved, &self.socket);
+            .take_for_move(unprocessed, &self.socket);
         self.has_moved.set(true);
         let moving = MovingConnection {
             socket,
@@ -336,7 +336,7 @@ impl Connection {
     }
 
     /// Waits until another request may be started.
-    async fn room(&self) {
+    async fn wait_for_capacity(&self) {
         loop {
             let freed = self.freed.notified();
             if self.in_flight.get() < MAX_IN_FLIGHT && self.unwritten.get() < MAX_UNWRITTEN {
@@ -376,7 +376,11 @@ impl Connection {
     }
 
     /// Starts a request. Breaks if the connection is to be closed or moved.
-    async fn begin(self: &Rc<Self>, frame: Frame, slot: &FetchSlot) -> ControlFlow<StopReason> {
+    async fn start_request(
+        self: &Rc<Self>,
+        frame: Frame,
+        slot: &FetchSlot,
+    ) -> ControlFlow<StopReason> {
         let Frame {
             bytes,
             memory,
@@ -401,7 +405,7 @@ impl Connection {
         let (header, request) = match large::decode(bytes).await {
             Decoded::Request(header, request) => (header, request),
             Decoded::Response(correlation_id, response, version) => {
-                self.arrivals.note();
+                self.arrivals.record_non_fetch();
                 return self.respond_immediately(version, correlation_id, &response);
             }
             Decoded::Rejected(error) => {
@@ -424,12 +428,12 @@ impl Connection {
         let client_id = header.client_id.as_deref();
         self.handoff
             .borrow_mut()
-            .account
-            .note(client_id, &request, received_at);
+            .stats
+            .record_request(client_id, &request, received_at);
         let is_fetch = returns_records(header.api);
         match header.api == ApiKey::Fetch {
             true => self.arrivals.record_fetch(),
-            false => self.arrivals.note(),
+            false => self.arrivals.record_non_fetch(),
         }
         if matches!(&request, Request::Fetch(fetch) if fetch::is_in_session(fetch)) {
             self.handoff.borrow_mut().has_session = true;
@@ -465,7 +469,7 @@ impl Connection {
             charge,
             software: match &request {
                 Request::GetTelemetrySubscriptions(_) | Request::PushTelemetry(_) => {
-                    self.handoff.borrow().account.software()
+                    self.handoff.borrow().stats.software()
                 }
                 _ => None,
             },
@@ -478,7 +482,7 @@ impl Connection {
             started_at,
             received_at,
             tolerates_holds,
-            behind: self.arrivals.later_requests(),
+            later_requests: self.arrivals.later_requests(),
             sampler: Rc::clone(&self.sampler),
             lockstep: Rc::clone(&self.lockstep),
             last_fetch: Rc::clone(&self.last_fetch),
@@ -516,7 +520,7 @@ impl Connection {
         Timed::new(to.context.charge.clone(), move || async move {
             let (shard, context, api) = (&connection.shard, &to.context, request.api());
             let listings = shard.service::<KafkaShard>().listings();
-            let _permit = listings.turn(&request).await;
+            let _permit = listings.permit_if_listing(&request).await;
             let mut reply = guard::serve(shard, context, request, memory).await;
             if let Some(charge) = &context.charge {
                 connection.apply_throttle(api, charge, &mut reply);
@@ -553,7 +557,7 @@ impl Connection {
         if let Some(charge) = &to.context.charge
             && returns_records(api)
         {
-            charge.fetched(len);
+            charge.record_fetched(len);
         }
     }
 

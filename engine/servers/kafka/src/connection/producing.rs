@@ -150,10 +150,10 @@ impl Connection {
         }));
     }
 
-    fn reply_to_produce(&self, produce: CompletedProduce, withheld: DeniedItems, to: &Recipient) {
+    fn reply_to_produce(&self, produce: CompletedProduce, denied: DeniedItems, to: &Recipient) {
         let now = now();
         let reply = produce.reply(&self.shard, &to.context, now);
-        self.finish_produce(withheld.add_to(reply), to, now);
+        self.finish_produce(denied.add_to(reply), to, now);
     }
 
     fn finish_produce(&self, mut reply: Reply, to: &Recipient, now: Instant) {

@@ -47,7 +47,7 @@ pub(super) struct Throttle {
 
 impl Throttle {
     /// Clears the cached quotas, because the connection's user may have changed.
-    pub(super) fn forget(&self) {
+    pub(super) fn clear_cached_quotas(&self) {
         self.cached.take();
     }
 
@@ -95,7 +95,7 @@ impl Connection {
         // A member's heartbeats would wait behind the held request.
         if charge.delays_next()
             && throttle.delayed_until.get().is_none_or(is_later)
-            && !self.handoff.borrow().account.is_of_a_member()
+            && !self.handoff.borrow().stats.is_group_member()
         {
             throttle.delayed_until.set(Some((api, now + wait)));
         }
@@ -106,7 +106,7 @@ impl Connection {
     ///
     /// # Errors
     /// The connection is broken, or its client is about to time out: see [`Backlog`].
-    pub(super) async fn unmuted(&self, frames: &mut Frames<'_>) -> Result<(), ReadEnd> {
+    pub(super) async fn wait_until_unmuted(&self, frames: &mut Frames<'_>) -> Result<(), ReadEnd> {
         let throttle = &self.throttle;
         if !self.shard.quotas().is_configured() || self.is_unauthenticated() {
             throttle.clear_delays();

@@ -64,7 +64,7 @@ async fn write(connection: &Connection, rope: &mut Rope) -> io::Result<()> {
     let watch = connection.shard.stalls().watch();
     while !rope.is_empty() {
         watch.begin(millrace_runtime::now());
-        watch.holds(HeldMemory::Unbudgeted(rope.len()));
+        watch.set_memory(HeldMemory::Unbudgeted(rope.len()));
         let writing = connection.socket.write(rope, PROGRESS_BYTES);
         let stalled = async {
             watch.stalled().await;

@@ -236,7 +236,7 @@ impl<'a> FetchState<'a> {
         let draining = self.shard.draining().wait();
         // Do not delay a later request. librdkafka looks up its new group coordinator behind a
         // Fetch, and fails every due offset commit while that takes longer than its retry backoff.
-        let next_request = self.context.behind.clone().non_fetch_arrived();
+        let next_request = self.context.later_requests.clone().non_fetch_arrived();
         or(
             or(Sleep::until(self.deadline()), next_request),
             or(draining, self.memory_contended()),
@@ -278,7 +278,7 @@ impl<'a> FetchState<'a> {
         let bytes = bytes.max(MIN_RESERVED).min(budget.limit());
         let reserved = async move { budget.acquire(bytes).await.ok() };
         let cancelled = async {
-            let next_request = context.behind.clone().non_fetch_arrived();
+            let next_request = context.later_requests.clone().non_fetch_arrived();
             or(next_request, sleep(MAX_MEMORY_WAIT)).await;
             None
         };
@@ -448,14 +448,14 @@ impl<'a> FetchState<'a> {
 
     async fn read(&mut self, mut round: Round, mode: ReadMode) {
         let (interest, reply) = (self.subscription.interest(), self.responses.address());
-        let (terms, mut requested) = (self.read_options(mode), 0);
+        let (options, mut requested) = (self.read_options(mode), 0);
         for reads in round.by_owner() {
             let wanted = reads.iter().map(|(_, read)| *read).collect();
             read_on(
                 self.shard,
                 Arc::clone(interest),
                 wanted,
-                terms.clone(),
+                options.clone(),
                 reply,
             );
             requested += 1;
@@ -465,7 +465,7 @@ impl<'a> FetchState<'a> {
                 // End the round first, so that the other shards read at the same time.
                 yield_now().await;
             }
-            let results = read_all(self.shard, interest, &round.own, &terms).await;
+            let results = read_all(self.shard, interest, &round.own, &options).await;
             self.add_response(OwnerResponse::Read(results));
         }
         for _ in 0..requested {
@@ -481,7 +481,7 @@ impl<'a> FetchState<'a> {
         for &at in &due {
             let slot = self.subscription.slot(at);
             if slot.result.is_none() && slot.is_unchanged() {
-                self.take(slot.last_result(at));
+                self.add_result(slot.last_result(at));
                 continue;
             }
             let located = match self.locate(slot, &mut topic) {
@@ -494,7 +494,7 @@ impl<'a> FetchState<'a> {
             self.subscription.resolve(at, located.ok());
             match located {
                 Ok(log) => round.add(self.shard, self.next_read(at, log)),
-                Err(code) => self.take(PartitionResult::rejected(at, code)),
+                Err(code) => self.add_result(PartitionResult::rejected(at, code)),
             }
         }
         self.due = due;
@@ -537,9 +537,9 @@ impl<'a> FetchState<'a> {
         match response {
             OwnerResponse::Changed => {}
             OwnerResponse::Delivery(delivery) => self.add_delivery(delivery),
-            OwnerResponse::Read(results) => {
-                results.into_iter().for_each(|result| self.take(result))
-            }
+            OwnerResponse::Read(results) => results
+                .into_iter()
+                .for_each(|result| self.add_result(result)),
         }
     }
 
@@ -556,10 +556,12 @@ impl<'a> FetchState<'a> {
         self.shard
             .metrics()
             .add(Counter::KafkaPartitionsForeign, results.len() as u64);
-        results.into_iter().for_each(|result| self.take(result));
+        results
+            .into_iter()
+            .for_each(|result| self.add_result(result));
     }
 
-    fn take(&mut self, mut result: PartitionResult) {
+    fn add_result(&mut self, mut result: PartitionResult) {
         if self.results.is_empty() {
             self.results.reserve(self.expected);
         }
@@ -599,7 +601,7 @@ impl<'a> FetchState<'a> {
         let (mut remaining, mut is_first) = (self.max_bytes, true);
         for result in &mut self.results {
             if result.records.len() > remaining && !is_first {
-                result.records = records::cut(&result.records, remaining);
+                result.records = records::truncate(&result.records, remaining);
             }
             records::join_small_chunks(&mut result.records);
             is_first &= result.records.is_empty();

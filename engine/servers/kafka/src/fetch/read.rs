@@ -160,7 +160,7 @@ pub(super) fn read_on(
     shard: &Shard,
     interest: Arc<Interest>,
     requested: Vec<PartitionRead>,
-    terms: ReadOptions,
+    options: ReadOptions,
     reply: Address<OwnerResponse>,
 ) {
     shard
@@ -168,13 +168,13 @@ pub(super) fn read_on(
         .post(shard.owner(requested[0].log), move |shard| {
             let owner = Rc::clone(shard);
             shard.run_or_spawn(async move {
-                let results = read_all(&owner, &interest, &requested, &terms).await;
+                let results = read_all(&owner, &interest, &requested, &options).await;
                 reply.send(owner.exchange(), OwnerResponse::Read(results));
             });
         });
 }
 
-async fn deliver(shard: &Rc<Shard>, interest: &Arc<Interest>, terms: &ReadOptions) -> Delivery {
+async fn deliver(shard: &Rc<Shard>, interest: &Arc<Interest>, options: &ReadOptions) -> Delivery {
     let mut requested: Vec<PartitionRead> = Vec::new();
     let inspected = {
         let reads = interest.reads();
@@ -183,7 +183,7 @@ async fn deliver(shard: &Rc<Shard>, interest: &Arc<Interest>, terms: &ReadOption
     };
     requested.sort_unstable_by_key(|it| it.at);
     requested.dedup_by_key(|it| it.at);
-    let results = read_all(shard, interest, &requested, terms).await;
+    let results = read_all(shard, interest, &requested, options).await;
     Delivery {
         from: shard.id(),
         inspected,
@@ -317,7 +317,7 @@ impl ShardReader<'_> {
 
     /// Returns whether the partition needs no further survey until it notifies its watchers.
     fn reports_all_changes(&self, partition: &Partition, offset: Option<Offset>) -> bool {
-        // A redirection depends on the followers' progress, which watchers are not told.
+        // A redirection depends on the followers' progress, which is not reported to watchers.
         let location = self.options.view.location.as_ref();
         let may_redirect = location.is_some_and(|it| it.may_be_redirected(self.shard, partition));
         // Remote records keep their memory until the partition is read at a later offset.

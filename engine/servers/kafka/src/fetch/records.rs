@@ -18,7 +18,7 @@ use millrace_shard::pages::{Frames, Run, records_in};
 /// as much as a slice.
 const COPY_BELOW: usize = 2 << 10;
 
-/// A buffer of this size takes no further run, so that a response that is cut frees the excess.
+/// A buffer of this size takes no further run, so that a truncated response frees the excess.
 const BUFFER_LEN: usize = 32 << 10;
 
 /// Up to this many small chunks of a partition cost less to send than to join.
@@ -101,7 +101,7 @@ pub(super) fn join_small_chunks(records: &mut RecordSet) {
 }
 
 /// Returns the leading batches that fit in `limit` bytes.
-pub(super) fn cut(records: &RecordSet, limit: usize) -> RecordSet {
+pub(super) fn truncate(records: &RecordSet, limit: usize) -> RecordSet {
     let mut cut = RecordSet::default();
     for chunk in records.chunks() {
         // Chunks hold whole batches.
@@ -150,7 +150,7 @@ mod tests {
             (200, 200),
             (1000, 200),
         ] {
-            assert_eq!(cut(&records, limit).len(), len, "{limit}");
+            assert_eq!(truncate(&records, limit).len(), len, "{limit}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use millrace_kafka::RecordSet;
 use millrace_model::{BrokerId, ErrorCode, Offset};
-use millrace_operations::operations::fetch::{Fetched, Portion};
+use millrace_operations::operations::fetch::{FetchOutcome, Portion};
 use millrace_shard::pages::lent::Lender;
 use millrace_storage::{AbortedTransaction, Backlog};
 
@@ -47,7 +47,7 @@ pub(super) enum Progress {
 }
 
 impl PartitionResult {
-    pub(super) fn from_fetched(at: usize, fetched: Fetched, lender: Option<&Lender>) -> Self {
+    pub(super) fn from_fetched(at: usize, fetched: FetchOutcome, lender: Option<&Lender>) -> Self {
         let mut result = Self {
             high_watermark: signed(fetched.high_watermark),
             last_stable_offset: signed(fetched.last_stable_offset),
@@ -71,7 +71,7 @@ impl PartitionResult {
             Portion::Diverging(epoch, end) => {
                 result.diverging = Some((signed_epoch(epoch), signed(end)));
             }
-            Portion::Nearer(broker) => result.preferred_replica = Some(broker),
+            Portion::PreferredReplica(broker) => result.preferred_replica = Some(broker),
         }
         result
     }

@@ -47,7 +47,7 @@ struct Session {
     partitions: usize,
     /// `None` while a request uses it, and after such a request was cancelled.
     subscription: Option<Box<Subscription>>,
-    used: Instant,
+    last_used_at: Instant,
 }
 
 /// All sessions of a shard.
@@ -171,7 +171,7 @@ impl Sessions {
                 self.partitions.set(self.partitions.get() + added);
                 session.partitions += added;
                 session.epoch = next_epoch(session.epoch);
-                session.used = millrace_runtime::now();
+                session.last_used_at = millrace_runtime::now();
                 return Ok(subscription);
             }
         }
@@ -190,7 +190,7 @@ impl Sessions {
             epoch: next_epoch(INITIAL_EPOCH),
             partitions,
             subscription: None,
-            used: millrace_runtime::now(),
+            last_used_at: millrace_runtime::now(),
         };
         self.partitions.set(self.partitions.get() + partitions);
         let mut sessions = self.sessions.borrow_mut();
@@ -214,9 +214,13 @@ impl Sessions {
         }
         let oldest = {
             let sessions = self.sessions.borrow();
-            let oldest = sessions.iter().min_by_key(|(_, session)| session.used);
+            let oldest = sessions
+                .iter()
+                .min_by_key(|(_, session)| session.last_used_at);
             oldest
-                .filter(|(_, session)| millrace_runtime::elapsed(session.used) >= EVICTABLE_AFTER)
+                .filter(|(_, session)| {
+                    millrace_runtime::elapsed(session.last_used_at) >= EVICTABLE_AFTER
+                })
                 .map(|(id, _)| *id)
         };
         oldest.is_some_and(|id| {

@@ -163,7 +163,7 @@ pub(in super::super) async fn heartbeat(
     let response = match context.tolerates_holds {
         false => groups::call(shard, &caller, request).await,
         true => {
-            let later_requests = &context.behind;
+            let later_requests = &context.later_requests;
             let (arrived, ended) = (
                 later_requests.clone().arrived(),
                 later_requests.clone().ended(),
@@ -171,11 +171,11 @@ pub(in super::super) async fn heartbeat(
             let pending = groups::call_until(shard, &caller, request, arrived);
             // Withdraw the request if the client disconnects: it may not tolerate the wait, and the
             // coordinator needs to know.
-            let hung_up = async {
+            let disconnected = async {
                 ended.await;
                 Response::Done
             };
-            or(pending, hung_up).await
+            or(pending, disconnected).await
         }
     };
     let code = match response {

@@ -414,10 +414,10 @@ pub(in super::super) async fn offset_delete(
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
             let index = partition.partition_index;
-            let is_this = |((name, number), _): &((String, u32), ErrorCode)| {
+            let is_same_partition = |((name, number), _): &((String, u32), ErrorCode)| {
                 *name == topic.name && i32::try_from(*number) == Ok(index)
             };
-            let code = deleted.next_if(is_this).map(|(_, code)| code);
+            let code = deleted.next_if(is_same_partition).map(|(_, code)| code);
             OffsetDeleteResponsePartition {
                 partition_index: index,
                 error_code: code.unwrap_or(ErrorCode::UnknownTopicOrPartition) as i16,

@@ -40,7 +40,7 @@ pub(crate) fn cluster_permission(api: ApiKey) -> Option<Operation> {
                     [
                         RequiredPermission {
                             operation,
-                            on: ResourceScope::Named(ResourceType::Cluster),
+                            resource: ResourceScope::Named(ResourceType::Cluster),
                         },
                     ],
                 ..

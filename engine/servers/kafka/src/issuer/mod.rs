@@ -62,7 +62,7 @@ struct LoadedKeys {
 }
 
 /// Keeps the issuer's keys current on all shards. Never returns.
-pub(super) async fn keep_keys(shard: Rc<Shard>) {
+pub(super) async fn maintain_keys(shard: Rc<Shard>) {
     let mut loaded: Option<LoadedKeys> = None;
     loop {
         let configured = shard.service::<KafkaShard>().issuer().configured.notified();
@@ -90,7 +90,7 @@ pub(super) async fn keep_keys(shard: Rc<Shard>) {
     }
 }
 
-/// Applies new rules to the loaded keys, so that they take effect even if the issuer is away.
+/// Applies new rules to the loaded keys, so that they take effect even if the issuer is unreachable.
 async fn apply(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: Option<&LoadedKeys>) {
     for claim in settings.unverified_claims() {
         millrace_log::warn!(

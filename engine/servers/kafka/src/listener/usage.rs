@@ -33,9 +33,10 @@ impl ListenerUsage {
     /// As in Kafka, a rate of 0 still admits one connection per second.
     pub(super) fn delay(&self, now: Instant, per_second: u32) -> Duration {
         // The lock guards one assignment, so it cannot be poisoned.
-        let mut paid_until = (self.reserved_until.lock()).unwrap_or_else(PoisonError::into_inner);
-        let until = paid_until.map_or(now, |it| it.max(now)) + RATE_PERIOD / per_second.max(1);
-        *paid_until = Some(until);
+        let mut reserved_until =
+            (self.reserved_until.lock()).unwrap_or_else(PoisonError::into_inner);
+        let until = reserved_until.map_or(now, |it| it.max(now)) + RATE_PERIOD / per_second.max(1);
+        *reserved_until = Some(until);
         until.saturating_duration_since(now + RATE_PERIOD)
     }
 }

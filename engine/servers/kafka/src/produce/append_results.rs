@@ -93,7 +93,7 @@ pub(super) struct SlowestBatch {
     /// Its stage timings until it was stored.
     pub(super) trace: Trace,
     /// When it was stored.
-    pub(super) due: Instant,
+    pub(super) stored_at: Instant,
 }
 
 impl AppendResults {
@@ -144,10 +144,17 @@ impl AppendResults {
 
 impl ResultSink for AppendResults {
     fn set(&self, slot: LaneSlot, result: AppendResult) {
-        if let Some((trace, due)) = result.settled
-            && self.last.get().is_none_or(|last| last.due <= due)
+        if let Some((trace, stored_at)) = result.settled
+            && self
+                .last
+                .get()
+                .is_none_or(|last| last.stored_at <= stored_at)
         {
-            self.last.set(Some(SlowestBatch { slot, trace, due }));
+            self.last.set(Some(SlowestBatch {
+                slot,
+                trace,
+                stored_at,
+            }));
         }
         let at = usize::try_from(slot.0).expect("the batch index is small");
         if let Some(results) = &mut *self.results.borrow_mut() {

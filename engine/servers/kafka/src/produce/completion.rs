@@ -24,7 +24,7 @@ pub(crate) struct PendingProduce {
     pub(crate) deadline: Option<Instant>,
     /// The request without its records.
     pub(super) request: ProduceRequest,
-    pub(super) placed: PerBatch<BatchContext>,
+    pub(super) contexts: PerBatch<BatchContext>,
     pub(super) forwarded: Option<Arc<ForwardedRequest>>,
     pub(super) _memory: Rc<Memory>,
 }
@@ -58,8 +58,8 @@ impl CompletedProduce {
 
     /// Has the owning shards explain storage errors and confirm fatal ones.
     pub(crate) async fn check_errors(&mut self, shard: &Rc<Shard>) {
-        add_error_messages(shard, &mut self.results, &self.produce.placed).await;
-        confirm_fatal_errors(shard, &mut self.results, &self.produce.placed).await;
+        add_error_messages(shard, &mut self.results, &self.produce.contexts).await;
+        confirm_fatal_errors(shard, &mut self.results, &self.produce.contexts).await;
     }
 
     /// Builds the reply and records the latency. With `acks=0`, an error closes the connection.
@@ -74,10 +74,10 @@ impl CompletedProduce {
             context.sampler.restart_validation();
         }
         if let Some(last) = produce.results.last() {
-            record_latency(shard, context, &produce.placed, last, now);
+            record_latency(shard, context, &produce.contexts, last, now);
         }
         if produce.request.acks != 0 {
-            let response = response(shard, context, produce.request, results, &produce.placed);
+            let response = response(shard, context, produce.request, results, &produce.contexts);
             return Reply::Response(response.into());
         }
         if codes().all(|code| code == Some(ErrorCode::None)) {
@@ -93,10 +93,10 @@ impl CompletedProduce {
 async fn add_error_messages(
     shard: &Rc<Shard>,
     results: &mut [Option<AppendResult>],
-    placed: &[BatchContext],
+    contexts: &[BatchContext],
 ) {
-    for (result, placed) in results.iter_mut().zip(placed) {
-        let (Some(result), Some(log)) = (result, placed.log) else {
+    for (result, contexts) in results.iter_mut().zip(contexts) {
+        let (Some(result), Some(log)) = (result, contexts.log) else {
             continue;
         };
         if lacks_message(result) {
@@ -113,10 +113,10 @@ async fn add_error_messages(
 async fn confirm_fatal_errors(
     shard: &Rc<Shard>,
     results: &mut [Option<AppendResult>],
-    placed: &[BatchContext],
+    contexts: &[BatchContext],
 ) {
-    for (result, placed) in results.iter_mut().zip(placed) {
-        let (Some(result), Some(log)) = (result, placed.log) else {
+    for (result, contexts) in results.iter_mut().zip(contexts) {
+        let (Some(result), Some(log)) = (result, contexts.log) else {
             continue;
         };
         if !is_fatal_log_error(result.code) {

@@ -115,7 +115,7 @@ impl Forwarder {
             _memory: Rc::clone(memory),
         });
         for batch in batches.into_items() {
-            let owner = shard.owner(batch.placed.log);
+            let owner = shard.owner(batch.resolved.log);
             self.push(owner, Item::Batch(batch, Arc::clone(&shared)));
         }
         shared
@@ -132,10 +132,10 @@ impl Forwarder {
         self.mailbox(shard).take(&mut items, None);
         for item in items.drain(..) {
             match item {
-                Item::Batch(Forward { slot, placed }, request) => {
+                Item::Batch(Forward { slot, resolved }, request) => {
                     let arrival = request.arrival;
                     let key = self.batches.borrow_mut().insert((request, slot));
-                    append_one(shard, placed, arrival, None, self, LaneSlot(key as u64));
+                    append_one(shard, resolved, arrival, None, self, LaneSlot(key as u64));
                 }
                 Item::Complete(key) => {
                     let request = remove(&self.requests, key);

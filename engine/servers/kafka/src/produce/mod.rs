@@ -103,12 +103,12 @@ pub(super) fn start(
     let batches = count(&request);
     let append_results = Rc::new(AppendResults::new(batches));
     let mut plan = Plan::new(shard, batches);
-    let terms = match &rejected {
+    let request_check = match &rejected {
         None => Ok(transaction.as_ref()),
         Some(rejection) => Err(rejection),
     };
-    plan.fill(shard, context, &request, &append_results, terms);
-    let forwarded = plan.begin(shard, arrival, &append_results, &memory);
+    plan.fill(shard, context, &request, &append_results, request_check);
+    let forwarded = plan.dispatch(shard, arrival, &append_results, &memory);
     // Drop the request's references: appended batches are copied, and pending ones hold their own.
     let topics = request.topic_data.iter_mut();
     topics
@@ -122,7 +122,7 @@ pub(super) fn start(
             partition::Acks::Leader => None,
         },
         request,
-        placed: plan.placed,
+        contexts: plan.contexts,
         forwarded,
         _memory: memory,
     }
@@ -143,7 +143,7 @@ fn timeout(request: &ProduceRequest) -> Duration {
 /// A batch and its index in the request, to be sent to the shard that owns its log.
 struct Forward {
     slot: LaneSlot,
-    placed: ResolvedBatch,
+    resolved: ResolvedBatch,
 }
 
 /// A batch whose log has been resolved.
@@ -153,14 +153,14 @@ struct ResolvedBatch {
     validation: ValidationLevel,
     transaction: Option<InTransaction>,
     /// An earlier batch of the same producer that was rejected before the log was known.
-    behind: Option<(ProducerStamp, ErrorCode)>,
+    earlier_rejection: Option<(ProducerStamp, ErrorCode)>,
 }
 
 /// The batches of a request, divided into those of this shard and those of others.
 struct Plan {
     local: PerBatch<Forward>,
     remote: PerBatch<Forward>,
-    placed: PerBatch<BatchContext>,
+    contexts: PerBatch<BatchContext>,
 }
 
 /// Per-batch information needed to build the response.
@@ -179,7 +179,7 @@ impl Plan {
         Self {
             local: PerBatch::with_capacity(local_count),
             remote: PerBatch::with_capacity(batches - local_count),
-            placed: PerBatch::with_capacity(batches),
+            contexts: PerBatch::with_capacity(batches),
         }
     }
 
@@ -190,15 +190,15 @@ impl Plan {
         context: &RequestContext,
         request: &ProduceRequest,
         append_results: &AppendResults,
-        terms: Result<Option<&InTransaction>, &Rejection>,
+        request_check: Result<Option<&InTransaction>, &Rejection>,
     ) {
         let (caller, cluster) = (context.caller(), shard.metadata().cluster());
         for topic in &request.topic_data {
             let resolved = names::find_in(&cluster, topic_ref(context, topic));
             for partition in &topic.partition_data {
-                let slot = LaneSlot(self.placed.len() as u64);
+                let slot = LaneSlot(self.contexts.len() as u64);
                 let mut uses_append_time = false;
-                let checked = match (terms, &resolved) {
+                let checked = match (request_check, &resolved) {
                     (Err(rejection), _) | (Ok(_), Err(rejection)) => Err(rejection.clone()),
                     (Ok(_), Ok(resolved)) => resolved.partition(partition.index).and_then(|log| {
                         faults::trigger(faults::FaultTarget::Produce, resolved.name)?;
@@ -211,27 +211,33 @@ impl Plan {
                         ))
                     }),
                 };
-                self.placed.push(BatchContext {
+                self.contexts.push(BatchContext {
                     log: checked.as_ref().ok().map(|(log, _)| *log),
                     uses_append_time,
                 });
                 match checked {
                     Ok((log, (batch, compression))) => {
-                        let transaction = terms.ok().flatten();
+                        let transaction = request_check.ok().flatten();
                         let transaction =
                             transaction.filter(|_| transaction::is_transactional(&batch));
-                        let placed = ResolvedBatch {
+                        let resolved_batch = ResolvedBatch {
                             log,
                             transaction: transaction.cloned(),
                             batch,
                             validation: context.sampler.validation(compression),
-                            behind: unplaced::take_rejection(shard, topic, partition),
+                            earlier_rejection: unplaced::take_rejection(shard, topic, partition),
                         };
-                        self.add(shard, Forward { slot, placed });
+                        self.add(
+                            shard,
+                            Forward {
+                                slot,
+                                resolved: resolved_batch,
+                            },
+                        );
                     }
                     Err(rejection) => {
                         unplaced::record_rejected(shard, topic, partition, rejection.code);
-                        shard.metrics().rejected(rejection.code);
+                        shard.metrics().count_rejected_append(rejection.code);
                         append_results.reject(slot, rejection);
                     }
                 }
@@ -240,7 +246,7 @@ impl Plan {
     }
 
     fn add(&mut self, shard: &Shard, forward: Forward) {
-        if shard.owns(forward.placed.log) {
+        if shard.owns(forward.resolved.log) {
             shard.metrics().count(Counter::KafkaPartitionsOwned);
             self.local.push(forward);
         } else {
@@ -250,7 +256,7 @@ impl Plan {
     }
 
     /// Appends the local batches and forwards the others.
-    fn begin(
+    fn dispatch(
         &mut self,
         shard: &Rc<Shard>,
         arrival: Arrival,
@@ -263,9 +269,9 @@ impl Plan {
             let forwarder = shard.service::<KafkaShard>().forwarder();
             forwarder.forward(shard, foreign, arrival, append_results, memory)
         });
-        for Forward { slot, placed } in std::mem::take(&mut self.local).into_items() {
+        for Forward { slot, resolved } in std::mem::take(&mut self.local).into_items() {
             let memory = Some(Rc::clone(memory));
-            append_one(shard, placed, arrival, memory, append_results, slot);
+            append_one(shard, resolved, arrival, memory, append_results, slot);
         }
         forwarded
     }
@@ -275,16 +281,16 @@ impl Plan {
 fn record_latency(
     shard: &Shard,
     context: &RequestContext,
-    placed: &[BatchContext],
+    contexts: &[BatchContext],
     last: SlowestBatch,
     now: Instant,
 ) {
     let at = usize::try_from(last.slot.0).expect("the batch index is small");
-    let Some(log) = placed[at].log else {
+    let Some(log) = contexts[at].log else {
         return;
     };
     let metrics = shard.metrics();
-    let ack_nanos = nanos(now - last.due);
+    let ack_nanos = nanos(now - last.stored_at);
     metrics.count(Counter::Acks);
     metrics.record_ack(log.topic, &last.trace, ack_nanos);
     let total = last.trace.total().saturating_add(ack_nanos);
@@ -303,27 +309,27 @@ fn record_latency(
 
 fn append_one(
     shard: &Rc<Shard>,
-    placed: ResolvedBatch,
+    resolved: ResolvedBatch,
     arrival: Arrival,
     memory: Option<Rc<Memory>>,
     append_results: &Rc<impl ResultSink + 'static>,
     slot: LaneSlot,
 ) {
     let append_results = Rc::clone(append_results);
-    let one = Append {
-        log: placed.log,
-        batch: placed.batch,
-        validation: placed.validation,
-        transaction: placed.transaction,
+    let pending = Append {
+        log: resolved.log,
+        batch: resolved.batch,
+        validation: resolved.validation,
+        transaction: resolved.transaction,
         guard: None,
-        behind: placed.behind,
+        earlier_rejection: resolved.earlier_rejection,
         arrival,
         append_results,
         slot,
         growth: None,
         _memory: memory,
     };
-    append(shard, one);
+    append(shard, pending);
 }
 
 fn topic_ref<'a>(context: &RequestContext, topic: &'a TopicProduceData) -> TopicRef<'a> {
@@ -389,9 +395,9 @@ fn response(
     context: &RequestContext,
     request: ProduceRequest,
     results: PerBatch<Option<AppendResult>>,
-    placed: &[BatchContext],
+    contexts: &[BatchContext],
 ) -> ProduceResponse {
-    let append_times = placed.iter().map(|placed| placed.uses_append_time);
+    let append_times = contexts.iter().map(|contexts| contexts.uses_append_time);
     let is_in_transaction = request.transactional_id.is_some();
     let mut results = results.into_items().zip(append_times);
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
@@ -406,7 +412,7 @@ fn response(
             .as_ref()
             .map_or(ErrorCode::None, |result| result.code);
         let leader = match code {
-            ErrorCode::None => leaders.next(topic, index),
+            ErrorCode::None => leaders.next_leader_hint(topic, index),
             code => leaders.current_leader_hint(code, topic, index),
         };
         let leader = leader.map(|leader| ProduceLeaderIdAndEpoch {
@@ -491,7 +497,7 @@ fn to_kafka_code(code: ErrorCode) -> ErrorCode {
 fn record_error(fault: RecordFault) -> BatchIndexAndErrorMessage {
     BatchIndexAndErrorMessage {
         batch_index: i32::try_from(fault.index).unwrap_or(i32::MAX),
-        batch_index_error_message: Some(fault.what),
+        batch_index_error_message: Some(fault.reason),
     }
 }
 

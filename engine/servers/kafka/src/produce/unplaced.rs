@@ -22,7 +22,7 @@ pub(super) fn record_rejected(
     }
     if let Some(stamp) = partition.records.as_deref().and_then(stamp_of) {
         let unresolved = shard.service::<KafkaShard>().unresolved();
-        unresolved.note(key(topic, partition), stamp, code);
+        unresolved.record(key(topic, partition), stamp, code);
     }
 }
 

@@ -47,7 +47,7 @@ pub(super) async fn fill(
     first: Delivery,
 ) -> Result<Vec<Delivery>, Rejection> {
     let mut contents = Contents {
-        left: FetchLimits {
+        remaining: FetchLimits {
             max_bytes: limits.max_bytes.min(MAX_FILLED),
             ..limits
         },
@@ -70,7 +70,14 @@ pub(super) async fn fill(
             stop.as_mut().await;
         };
         // This has no records once `stop` has resolved or a limit is exhausted.
-        let next = queues::fetch(shard, &context.caller(), session, contents.left, waiting).await?;
+        let next = queues::fetch(
+            shard,
+            &context.caller(),
+            session,
+            contents.remaining,
+            waiting,
+        )
+        .await?;
         if next.partitions().iter().any(|it| it.error.is_some()) {
             // The earlier locks may have ended with the leadership.
             return Ok(vec![next]);
@@ -87,7 +94,7 @@ pub(super) async fn fill(
 
 /// A summary of the records in a response.
 struct Contents {
-    left: FetchLimits,
+    remaining: FetchLimits,
     missing_bytes: usize,
     /// The end of each partition's acquired offsets.
     ends: BTreeMap<LogId, Offset>,
@@ -97,17 +104,17 @@ impl Contents {
     /// Counts a delivery if it has records, and all of them can be appended.
     fn try_add(&mut self, delivery: &Delivery) -> bool {
         let (len, partitions) = (len(delivery), delivery.partitions());
-        if !(1..=self.left.max_bytes).contains(&len)
+        if !(1..=self.remaining.max_bytes).contains(&len)
             || !partitions.iter().all(|it| self.can_append(it))
         {
             return false;
         }
-        self.left.max_bytes -= len;
+        self.remaining.max_bytes -= len;
         self.missing_bytes = self.missing_bytes.saturating_sub(len);
         for partition in partitions {
             for offsets in partition.acquired.iter().map(|it| &it.offsets) {
                 let records = u32::try_from(offsets.end.0 - offsets.start.0).unwrap_or(u32::MAX);
-                self.left.max_records = self.left.max_records.saturating_sub(records);
+                self.remaining.max_records = self.remaining.max_records.saturating_sub(records);
                 self.ends.insert(partition.log, offsets.end);
             }
         }

@@ -207,9 +207,14 @@ impl<'a> Handler<'a> {
         };
         let (results, deliveries) = zip(committing, acquiring).await;
         let (mut results, deliveries) = (results?, deliveries?);
-        let has_left = poll_once(context.behind.clone().ended()).await.is_some();
+        let has_disconnected = poll_once(context.later_requests.clone().ended())
+            .await
+            .is_some();
         // If the ACLs have changed meanwhile, the next request is authorized by the new ones.
-        if !has_left && session.is_open() && shard.access().has_rules(context.rules.as_ref()) {
+        if !has_disconnected
+            && session.is_open()
+            && shard.access().has_rules(context.rules.as_ref())
+        {
             for fetched in deliveries.into_iter().flat_map(Delivery::into_sent) {
                 results.add_records(fetched);
             }

@@ -21,8 +21,8 @@ const SHORT_WAIT: Duration = Duration::from_millis(50);
 pub(super) async fn requested(context: &RequestContext, max_wait_ms: i32) {
     let wait = Duration::from_millis(max_wait_ms.try_into().unwrap_or(0)).min(MAX_WAIT);
     let interrupted = or(
-        context.behind.clone().arrived(),
-        context.behind.clone().ended(),
+        context.later_requests.clone().arrived(),
+        context.later_requests.clone().ended(),
     );
     or(interrupted, Sleep::until(context.received_at + wait)).await;
 }

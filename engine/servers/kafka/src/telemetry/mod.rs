@@ -41,7 +41,7 @@ const MAX_DECOMPRESSED_LEN: usize = 8 << 20;
 const MAX_VALUES: usize = 50_000;
 
 /// A client expires after this many intervals without a push.
-const INTERVALS: u32 = 3;
+const EXPIRY_INTERVALS: u32 = 3;
 
 /// The APIs that are offered while there is a subscription.
 pub(super) const APIS: [ApiKey; 2] = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
@@ -69,7 +69,7 @@ impl Telemetry {
     /// Returns the clients that have pushed metrics recently.
     pub(super) fn clients(&self) -> Vec<ClientEntry> {
         let mut clients = self.0.borrow_mut();
-        clients.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * INTERVALS);
+        clients.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * EXPIRY_INTERVALS);
         let pushed = clients
             .values()
             .filter(|pushed| !pushed.client.metrics.is_empty());
@@ -96,7 +96,7 @@ impl Telemetry {
 
     fn store(&self, id: ClientInstanceId, client: ClientEntry, interval: Duration) {
         let mut clients = self.0.borrow_mut();
-        clients.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * INTERVALS);
+        clients.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * EXPIRY_INTERVALS);
         let pushed = PushedMetrics {
             at: now(),
             interval,
@@ -106,13 +106,13 @@ impl Telemetry {
         clients.insert(id, pushed);
         // An entry without metrics also takes memory.
         let size = |pushed: &PushedMetrics| pushed.client.metrics.len() + 1;
-        let mut numbers: usize = clients.values().map(size).sum();
-        while numbers > MAX_VALUES {
+        let mut value_count: usize = clients.values().map(size).sum();
+        while value_count > MAX_VALUES {
             let oldest = clients.iter().min_by_key(|(_, pushed)| pushed.at);
             let Some(id) = oldest.map(|(id, _)| *id) else {
                 break;
             };
-            numbers -= clients.remove(&id).as_ref().map_or(0, size);
+            value_count -= clients.remove(&id).as_ref().map_or(0, size);
         }
     }
 }
@@ -252,8 +252,8 @@ mod tests {
     #[test]
     fn the_oldest_entries_are_evicted_at_the_limit() {
         let telemetry = Telemetry::default();
-        let client = |numbers| ClientEntry {
-            metrics: vec![ClientMetric::default(); numbers],
+        let client = |value_count| ClientEntry {
+            metrics: vec![ClientMetric::default(); value_count],
             ..ClientEntry::default()
         };
         let hour = Duration::from_secs(3_600);

@@ -40,10 +40,10 @@ impl RequestedMetrics {
         let owners = cluster.named_owners();
         let owners = owners.filter(|owner| owner.kind == NamedKind::ClientMetrics);
         let subscriptions = owners.map(|owner| cluster.named_configs(owner));
-        Self::sum(subscriptions, client)
+        Self::merge(subscriptions, client)
     }
 
-    fn sum<'a>(
+    fn merge<'a>(
         subscriptions: impl Iterator<Item = &'a [Override]>,
         client: &ClientAttributes<'_>,
     ) -> Self {
@@ -80,12 +80,12 @@ impl RequestedMetrics {
 
     /// Returns the subscription id: a checksum of the metrics and the interval.
     pub(super) fn id(&self) -> i32 {
-        let mut sum = crc32c::crc32c(&self.interval_ms.to_be_bytes());
+        let mut checksum = crc32c::crc32c(&self.interval_ms.to_be_bytes());
         for name in &self.metrics {
-            sum = crc32c::crc32c_append(sum, name.as_bytes());
-            sum = crc32c::crc32c_append(sum, &[0]);
+            checksum = crc32c::crc32c_append(checksum, name.as_bytes());
+            checksum = crc32c::crc32c_append(checksum, &[0]);
         }
-        sum.cast_signed()
+        checksum.cast_signed()
     }
 }
 
@@ -160,7 +160,7 @@ mod tests {
             peer: "[::ffff:10.0.0.7]:4711".parse().expect("an address"),
         };
         let requested = |subscriptions: &[Vec<Override>]| {
-            RequestedMetrics::sum(subscriptions.iter().map(Vec::as_slice), &client)
+            RequestedMetrics::merge(subscriptions.iter().map(Vec::as_slice), &client)
         };
         let java = subscription(&[
             ("metrics", "b, a"),

@@ -63,7 +63,7 @@ impl ConsumeLink {
     pub(crate) async fn open(
         shard: &Rc<Shard>,
         open: ConsumeOpen,
-        reads: ConsumeOptions,
+        options: ConsumeOptions,
     ) -> Result<(Self, ConsumeOpened), Rejection> {
         let (opened, evicted) = (Port::new(shard), Port::new(shard));
         let (reply, evict) = (opened.address(), evicted.address());
@@ -75,7 +75,7 @@ impl ConsumeLink {
                 unconfirmed: 0,
                 outstanding_receipts: Cell::new(0),
             };
-            sink.serve(open, reads, reply)
+            sink.serve(open, options, reply)
         });
         Ok((Self { owner, evicted }, opened.receive().await?))
     }
@@ -87,7 +87,7 @@ impl ConsumeLink {
 
     /// Returns the next frames, or the error that ends the stream. The previous ones must have been
     /// written.
-    pub(crate) async fn run(&self) -> Result<Bytes, ErrorCode> {
+    pub(crate) async fn next_frames(&self) -> Result<Bytes, ErrorCode> {
         loop {
             match self.owner.receive().await {
                 Some(Item::Frames(frames)) => return Ok(frames),
@@ -104,13 +104,13 @@ impl LinkSink {
     async fn serve(
         mut self,
         open: ConsumeOpen,
-        reads: ConsumeOptions,
+        options: ConsumeOptions,
         reply: Address<Result<ConsumeOpened, Rejection>>,
     ) {
         let shard = Rc::clone(&self.shard);
         let opened = async {
-            let partition = reads.source.replica(&shard, open.log).await?;
-            let opened = consume::resolve(&partition, open.from, reads, false).await?;
+            let partition = options.source.replica(&shard, open.log).await?;
+            let opened = consume::resolve(&partition, open.from, options, false).await?;
             Ok((partition, opened))
         };
         let (partition, opened) = match opened.await {
@@ -119,7 +119,7 @@ impl LinkSink {
         };
         reply.send(shard.exchange(), Ok(opened));
 
-        let pushed = consume::push(&shard, &partition, opened.start, reads, &mut self).await;
+        let pushed = consume::push(&shard, &partition, opened.start, options, &mut self).await;
         if let Err(AbortReason::Reset(code)) = pushed {
             self.client.send(Item::End(code));
         }

@@ -1,6 +1,6 @@
 //! Forwards the frames of a produce stream to the owner of its partition, and their outcomes back.
 //!
-//! **Invariant:** the receiving shard holds a frame's memory and its place in the stream until the
+//! **Invariant:** the receiving shard holds a frame's memory and its slot in the stream until the
 //! outcome arrives. This bounds both directions.
 
 use std::cell::{Cell, RefCell};
@@ -18,13 +18,14 @@ use millrace_replication::partition::Acks;
 use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot, Outcome};
 use millrace_shard::notice::{Notify, Signal};
-use millrace_shard::partition::{Partition, ProducedBatch, ValidationSampler, checked};
+use millrace_shard::partition::{Partition, ProducedBatch, ValidationSampler, split_check_result};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::{Duplex, Port};
 use millrace_shard::trace::Reception;
 
 use crate::produce::{
-    MAX_UNACKNOWLEDGED_FRAMES, ReceivedFrame, admitted, append, batch_input, reject_frame,
+    MAX_UNACKNOWLEDGED_FRAMES, ReceivedFrame, admit_to_transaction, append, batch_input,
+    reject_frame,
 };
 
 /// A stream pauses while this many of its bytes wait for the owner, so that a slow partition does
@@ -97,7 +98,7 @@ impl ProduceLink {
     }
 
     /// Sends a frame to the owner, and waits until another may follow. Its outcome will settle a
-    /// place in `lane`.
+    /// slot in `lane`.
     pub(crate) async fn send(&self, frame: ReceivedFrame, lane: &Rc<Lane>) {
         let (state, slot) = (&self.0, lane.reserve());
         if let Some(code) = state.owner_ended.raised() {
@@ -186,7 +187,7 @@ async fn serve_on_owner(
     let lane = Rc::new(Lane::new(MAX_UNACKNOWLEDGED_FRAMES));
     let append = async {
         let ended = async {
-            partition.ended().await;
+            partition.closed().await;
         };
         let appending = append_all(shard, partition, acks, transaction, &lane, link);
         or(appending, ended).await;
@@ -204,9 +205,9 @@ async fn append_all(
     lane: &Rc<Lane>,
     link: &OwnerEnd,
 ) {
-    let client = ValidationSampler::default();
+    let sampler = ValidationSampler::default();
     let (mut time_slice, mut dequeued) = (TimeSlice::default(), 0);
-    while let Some(frame) = time_slice.awaiting(link.receive()).await {
+    while let Some(frame) = time_slice.wait_for(link.receive()).await {
         let len = frame.len();
         dequeued += len;
         if dequeued >= WINDOW / 2 {
@@ -216,27 +217,27 @@ async fn append_all(
         let mut chunks = frame.chunks;
         lane.room().await;
         partition.room(len).await;
-        let checking = partition.check_frame(&mut chunks, &client, shard.budget());
-        let (growth, keys) = checked(checking.await);
-        let admitted = admitted(shard, partition, &chunks, transaction).await;
-        // Reserved after the last wait, so that the end of the partition leaves no place unsettled.
+        let checking = partition.check_frame(&mut chunks, &sampler, shard.budget());
+        let (growth, keys) = split_check_result(checking.await);
+        let admitted = admit_to_transaction(shard, partition, &chunks, transaction).await;
+        // Reserved after the last wait, so that the end of the partition leaves no slot unsettled.
         let slot = lane.reserve();
-        let leave = match admitted {
-            Ok(leave) => leave,
+        let admission = match admitted {
+            Ok(admission) => admission,
             Err(code) => {
                 reject_frame(partition, code, lane, slot);
                 continue;
             }
         };
         let produced = ProducedBatch {
-            sent: batch_input(&chunks, keys, leave),
+            sent: batch_input(&chunks, keys, admission),
             growth,
             // The receiving shard holds the memory until the outcome is known. Acquiring it again
             // here could deadlock two shards that forward to each other.
             memory: None,
             reception: frame.reception,
             received_at: frame.received_at,
-            turn: millrace_runtime::now(),
+            dequeued_at: millrace_runtime::now(),
             completion: Rc::clone(lane) as _,
             slot,
             acks,

@@ -62,14 +62,14 @@ fn members(shards: ShardCount, index: u8) -> u8 {
 
 impl JournalGroup {
     /// Returns the number of the journal's file.
-    pub(crate) fn name(&self) -> u32 {
+    pub(crate) fn number(&self) -> u32 {
         let shared = SHARED_ID_OFFSET * u32::from(self.shards.get() > JOURNALS);
         shared + ID_STRIDE * u32::from(self.shards.get()) + u32::from(self.index)
     }
 
-    /// Returns whether the journal `name` belongs to any group of this broker.
-    pub(crate) fn is_current(&self, name: u32) -> bool {
-        name / ID_STRIDE == self.name() / ID_STRIDE
+    /// Returns whether the journal `number` belongs to any group of this broker.
+    pub(crate) fn is_current(&self, number: u32) -> bool {
+        number / ID_STRIDE == self.number() / ID_STRIDE
     }
 
     /// Returns the number of shards of the broker.

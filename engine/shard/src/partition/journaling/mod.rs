@@ -140,7 +140,7 @@ impl Journaling {
     }
 
     /// Records that the storage has opened the journal.
-    pub fn opened(&self) {
+    pub fn record_opened(&self) {
         self.file.set(File::Open);
         self.end_file_wait();
     }
@@ -165,7 +165,7 @@ impl Journaling {
             && self.write_permits.waiters() >= BACKLOG_LOGS
             && len < SMALL_WRITE
         {
-            self.report(now, |policy| policy.new_logs_queue(now));
+            self.report(now, |policy| policy.record_queued_new_logs(now));
             if self.file_deadline.get().is_none() {
                 self.file_deadline.set(Some(now + MAX_FILE_WAIT));
             }
@@ -178,12 +178,12 @@ impl Journaling {
     }
 
     /// Sets whether the journal is too full to accept batches.
-    pub fn fill(&self, is_full: bool) {
+    pub fn set_full(&self, is_full: bool) {
         self.is_full.set(is_full);
     }
 
     /// Resolves when the destaging queue becomes non-empty.
-    pub fn holds(&self) -> Notified<'_> {
+    pub fn destage_queued(&self) -> Notified<'_> {
         self.destage_queued.notified()
     }
 
@@ -290,7 +290,7 @@ impl Journaling {
     /// Records that the journal has made a log's data durable.
     fn record_journaled(&self) {
         if self.group.mode == JournalUse::Auto {
-            let runs = self.unreported.borrow_mut().journaled();
+            let runs = self.unreported.borrow_mut().record_journaled();
             if runs.is_multiple_of(REPORT_RUNS) {
                 self.count(|_, _| {});
             }
@@ -319,7 +319,7 @@ impl Journaling {
     }
 
     /// Adds a partition to the destaging queue.
-    fn hold(&self, partition: &Weak<Partition>) {
+    fn queue_for_destaging(&self, partition: &Weak<Partition>) {
         let mut queue = self.destage_queue.borrow_mut();
         queue.push_back((Weak::clone(partition), millrace_runtime::now()));
         if queue.len() == 1 {
@@ -338,23 +338,23 @@ impl Journaling {
     }
 
     /// Records that a log starts writing `len` new bytes directly.
-    pub(super) fn own_write(self: &Rc<Self>, len: usize) -> OwnWrite {
+    pub(super) fn start_direct_write(self: &Rc<Self>, len: usize) -> DirectWriteGuard {
         self.count(|slot, now| slot.write_started(len, self.writers.start(now)));
-        OwnWrite(Rc::clone(self))
+        DirectWriteGuard(Rc::clone(self))
     }
 }
 
 /// A guard that counts a log as writing directly until it is dropped.
-pub(super) struct OwnWrite(Rc<Journaling>);
+pub(super) struct DirectWriteGuard(Rc<Journaling>);
 
-impl OwnWrite {
+impl DirectWriteGuard {
     /// Records a completed write, with `waiting` bytes queued for the next one.
-    pub(super) fn done(&self, waiting: usize) {
+    pub(super) fn record_completed(&self, waiting: usize) {
         self.0.count(|slot, _| slot.write_completed(waiting));
     }
 }
 
-impl Drop for OwnWrite {
+impl Drop for DirectWriteGuard {
     fn drop(&mut self) {
         self.0.count(|_, now| self.0.writers.end(now));
     }

@@ -116,7 +116,7 @@ impl Partition {
 
     /// Waits for a permit to write directly. Returns `None` if the log has joined the journal
     /// meanwhile or has nothing left to write.
-    pub(in crate::partition) async fn turn(&self) -> Option<WritePermit> {
+    pub(in crate::partition) async fn write_permit(&self) -> Option<WritePermit> {
         let journaling = &self.directory().journaling;
         // Creating a file takes several writes. New logs queue for it, so that they can still
         // change to the journal when it is activated.
@@ -234,20 +234,23 @@ impl Partition {
     /// Queues the log for destaging if it has journaled batches. A latched log is queued once it
     /// accepts writes again.
     pub(crate) fn queue_if_journaled(&self) {
-        if self.is_held() && !self.log.is_latched() && !self.member.is_queued.replace(true) {
+        if self.needs_destaging() && !self.log.is_latched() && !self.member.is_queued.replace(true)
+        {
             self.member.queued_end.set(self.log.durable_end());
-            self.directory().journaling.hold(&self.weak_self);
+            self.directory()
+                .journaling
+                .queue_for_destaging(&self.weak_self);
         }
     }
 
     /// Marks the log as dequeued. Returns whether it still has batches to destage.
     pub(super) fn mark_dequeued(&self) -> bool {
         self.member.is_queued.set(false);
-        self.is_held()
+        self.needs_destaging()
     }
 
     /// Returns whether the journal holds batches that are not in the log's own files.
-    pub fn is_held(&self) -> bool {
+    pub fn needs_destaging(&self) -> bool {
         self.log.written_end() < self.log.durable_end()
     }
 

@@ -37,9 +37,9 @@ const FOLLOWED_DIVISOR: u64 = 10;
 /// about as large as two copies of their data.
 pub(super) const SMALL_WRITE: usize = 8 << 10;
 
-/// Logs share writes if more than one in `OVERLAPPING_PART` direct writes is small and begins during
+/// Logs share writes if more than one in `OVERLAP_DIVISOR` direct writes is small and begins during
 /// another, and at least `OVERLAPS` do so in most slots.
-const OVERLAPPING_PART: u64 = 3;
+const OVERLAP_DIVISOR: u64 = 3;
 const OVERLAPS: u32 = 10;
 
 /// A journal write that takes this long in most slots indicates a volume that has used up its budget.
@@ -128,7 +128,7 @@ impl Slot {
     }
 
     /// Records that the journal has made a log's data durable. Returns the number of runs so far.
-    pub(super) const fn journaled(&mut self) -> u32 {
+    pub(super) const fn record_journaled(&mut self) -> u32 {
         self.runs += 1;
         self.runs
     }
@@ -190,7 +190,7 @@ pub(super) struct Policy {
     saturation: Option<Activation>,
     /// Set while small writes would overlap.
     sharing: Option<Activation>,
-    /// The duration of the next shortage that is inferred from stalled journal writes.
+    /// The duration of the next saturation that is inferred from stalled journal writes.
     paced_slots: u32,
     /// Start time of the last journal write.
     last_write: Instant,
@@ -230,7 +230,7 @@ impl Policy {
     }
 
     /// Records that many new logs with small batches are queueing to create their first segment.
-    pub(super) fn new_logs_queue(&mut self, now: Instant) {
+    pub(super) fn record_queued_new_logs(&mut self, now: Instant) {
         self.advance_to(now);
         self.sharing.get_or_insert(Activation {
             iops: DEFAULT_IOPS,
@@ -266,16 +266,16 @@ impl Policy {
     }
 
     pub(super) fn decisions(&self) -> Decisions {
-        let large = DEVICE_BYTES / (2.0 * self.iops());
-        let large = match self.mode == JournalUse::Auto && !self.is_saturated() {
+        let threshold = DEVICE_BYTES / (2.0 * self.iops());
+        let threshold = match self.mode == JournalUse::Auto && !self.is_saturated() {
             true => SMALL_WRITE as f64,
-            false => large.clamp(MIN_DIRECT_THRESHOLD, MAX_DIRECT_THRESHOLD),
+            false => threshold.clamp(MIN_DIRECT_THRESHOLD, MAX_DIRECT_THRESHOLD),
         };
         Decisions {
             should_use_journal: self.should_use_journal(),
             is_saturated: self.is_saturated(),
             expires_at: self.slot_end,
-            direct_threshold: large,
+            direct_threshold: threshold,
         }
     }
 
@@ -344,7 +344,7 @@ impl Policy {
         let saved = (runs as u64)
             .saturating_sub(self.sum(|slot| u64::from(slot.writes + slot.journal_writes)));
         if let Some(sharing) = &mut self.sharing
-            && saved * OVERLAPPING_PART > runs as u64
+            && saved * OVERLAP_DIVISOR > runs as u64
             && saved >= u64::from(OVERLAPS) * SLOTS as u64
         {
             sharing.quiet = 0;
@@ -372,7 +372,7 @@ impl Policy {
             self.paced_slots = MAX_PACED_SLOTS.min(4 * self.paced_slots);
         }
         if self.in_most_slots(|slot| slot.overlaps >= OVERLAPS)
-            && self.sum(|slot| u64::from(slot.overlaps)) * OVERLAPPING_PART > writes
+            && self.sum(|slot| u64::from(slot.overlaps)) * OVERLAP_DIVISOR > writes
         {
             self.sharing.get_or_insert(activation);
         }
@@ -385,15 +385,15 @@ impl Policy {
 
     /// Returns whether the last second shows that the device is out of IOPS.
     fn is_out_of_iops(&self) -> bool {
-        let were_written = |logs: u32| {
+        let had_writers = |logs: u32| {
             self.history.len() == SLOTS && self.history.iter().all(|slot| slot.busy >= SLOT * logs)
         };
         let writes = self.sum(|slot| u64::from(slot.writes));
         let followed = self.sum(|slot| u64::from(slot.followed));
         let busy: Duration = self.history.iter().map(|slot| slot.busy).sum();
-        let is_crowded = were_written(SATURATION_WRITERS) && followed * 2 > writes;
+        let is_crowded = had_writers(SATURATION_WRITERS) && followed * 2 > writes;
         let are_slow = busy.as_secs_f64() >= SLOW_WRITE.as_secs_f64() * writes as f64;
-        let is_stalled = were_written(SLOW_SATURATION_WRITERS)
+        let is_stalled = had_writers(SLOW_SATURATION_WRITERS)
             && are_slow
             && followed * FOLLOWED_DIVISOR > writes;
         let is_large = self.sum(|slot| slot.waiting) > followed * LARGE_WRITE;
@@ -661,7 +661,7 @@ mod tests {
     #[test]
     fn queued_new_logs_activate_the_journal_until_the_load_is_low() {
         let mut world = Simulation::new(JournalUse::Auto);
-        world.policy.new_logs_queue(world.now);
+        world.policy.record_queued_new_logs(world.now);
         assert!(world.policy.should_use_journal() && !world.policy.is_saturated());
         for _ in 0..=QUIET_SLOTS {
             world.now += SLOT;

@@ -205,7 +205,7 @@ impl RemoteLog {
         }
         let partition = self.partition()?;
         if let Some(source) = &partition.source {
-            return source.learn(head);
+            return source.apply_head(head);
         }
         let start = head.log_start.min(partition.log.local_start());
         if start > partition.log.log_start() && head.deleted_at.is_none() {

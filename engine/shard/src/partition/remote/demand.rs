@@ -39,7 +39,7 @@ pub(super) struct Failure {
     pub(super) error: TierError,
     pub(super) since: Timestamp,
     /// The start of the first failed attempt.
-    first: Instant,
+    first_attempt_at: Instant,
     backoff: Duration,
     /// Whether readers get the error instead of waiting.
     is_reported: bool,
@@ -64,13 +64,13 @@ impl Failures {
     /// next.
     pub(super) fn add(&self, log: &RemoteLog, error: TierError, started_at: Instant) -> Duration {
         log.shard.failed_loads.update(|it| it + 1);
-        let is_of_object = !matches!(error, TierError::Bucket(_));
-        if is_of_object {
+        let is_object_error = !matches!(error, TierError::Bucket(_));
+        if is_object_error {
             // Compaction or retention may have replaced the object.
             log.catalog.forget_head();
         }
         let previous = self.0.take();
-        let is_confirmed = is_of_object && previous.as_ref().is_some_and(|it| it.error == error);
+        let is_confirmed = is_object_error && previous.as_ref().is_some_and(|it| it.error == error);
         let mut failure = match previous {
             Some(previous) => Failure {
                 error,
@@ -80,13 +80,14 @@ impl Failures {
             None => Failure {
                 error,
                 since: clock::timestamp(),
-                first: started_at,
+                first_attempt_at: started_at,
                 backoff: MIN_BACKOFF,
                 is_reported: false,
             },
         };
         if !failure.is_reported
-            && (is_confirmed || elapsed(failure.first) >= log.shard.stores().read_timeout())
+            && (is_confirmed
+                || elapsed(failure.first_attempt_at) >= log.shard.stores().read_timeout())
         {
             failure.is_reported = true;
             if let Ok(partition) = log.partition() {

@@ -212,7 +212,7 @@ impl Memory {
     pub(super) fn share(&self) -> usize {
         let (logs, now) = (self.logs.borrow(), millrace_runtime::now());
         let active = logs.iter().filter(|log| {
-            log.used.get().is_some_and(|it| now < it + LEASE_TIME)
+            log.used_at.get().is_some_and(|it| now < it + LEASE_TIME)
                 && !log.ranges.borrow().is_empty()
         });
         self.range_limit() / active.count().max(1)
@@ -303,7 +303,7 @@ impl Memory {
         let mut is_needed = true;
         for log in self.logs() {
             is_needed = is_needed && (self.next_waiter().is_some() || !self.reclaim(0));
-            let unused = log.used.get().map_or(IDLE_TIMEOUT, elapsed);
+            let unused = log.used_at.get().map_or(IDLE_TIMEOUT, elapsed);
             let is_idle = log.partition().is_err() || unused >= IDLE_TIMEOUT;
             // Read-ahead displaces only that of a partition whose readers have stopped.
             let is_displaced = is_short && unused >= MAX_PROTECTED_AGE;
@@ -317,13 +317,13 @@ impl Memory {
             if has_demands && has_waiters {
                 log.wake();
             } else if is_idle && !has_demands {
-                log.used.set(None);
+                log.used_at.set(None);
                 log.catalog.clear();
             }
         }
         self.logs
             .borrow_mut()
-            .retain(|log| log.used.get().is_some());
+            .retain(|log| log.used_at.get().is_some());
     }
 }
 
@@ -331,8 +331,8 @@ fn is_expired(range: &CachedRange, is_needed: bool, is_displaced: bool) -> bool 
     let Some(contents) = range.contents.get() else {
         return false;
     };
-    let unused = elapsed(range.used.get());
-    is_needed && (unused >= LEASE_TIME || elapsed(contents.loaded) >= MAX_PROTECTED_AGE)
+    let unused = elapsed(range.used_at.get());
+    is_needed && (unused >= LEASE_TIME || elapsed(contents.loaded_at) >= MAX_PROTECTED_AGE)
         || (is_displaced || range.is_evictable.get()) && unused >= MAX_PROTECTED_AGE
         || unused >= IDLE_TIMEOUT
 }

@@ -112,13 +112,13 @@ impl RemoteReads {
 
     pub(crate) fn failures(&self) -> Vec<RemoteReadFailure> {
         let failure_of = |log: &Rc<RemoteLog>| {
-            let of_source = log
+            let source_failure = log
                 .partition()
                 .ok()?
                 .source
                 .as_ref()
                 .and_then(|it| it.current_failure());
-            let failure = of_source.or_else(|| {
+            let failure = source_failure.or_else(|| {
                 log.demands
                     .borrow()
                     .values()
@@ -153,7 +153,7 @@ pub(super) struct RemoteLog {
     /// The timestamps at groups' committed offsets. `None` while a lookup is in progress.
     lag_times: RefCell<BTreeMap<Offset, Option<Timestamp>>>,
     /// The time of the last use, while [`Memory`] lists this log.
-    used: Cell<Option<Instant>>,
+    used_at: Cell<Option<Instant>>,
     changed: Notify,
 }
 
@@ -179,11 +179,15 @@ impl<'a> RemoteReader<'a> {
                 ranges: RefCell::default(),
                 demands: RefCell::default(),
                 lag_times: RefCell::default(),
-                used: Cell::new(None),
+                used_at: Cell::new(None),
                 changed: Notify::default(),
             })
         });
-        if remote.used.replace(Some(millrace_runtime::now())).is_none() {
+        if remote
+            .used_at
+            .replace(Some(millrace_runtime::now()))
+            .is_none()
+        {
             remote.shard.memory.register(remote, &self.partition.log);
         }
         remote

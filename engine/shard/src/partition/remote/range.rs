@@ -46,7 +46,7 @@ pub(super) struct CachedRange {
     pub(super) serial: Cell<u64>,
     planned: Range<Offset>,
     pub(super) contents: OnceCell<Contents>,
-    pub(super) used: Cell<Instant>,
+    pub(super) used_at: Cell<Instant>,
     /// The number of ranges to keep ahead of a consumer of this one.
     pub(super) window: Cell<usize>,
     /// The offset up to which the latest consumer has read it.
@@ -62,7 +62,7 @@ pub(super) struct Contents {
     pub(super) blocks: Vec<Run>,
     /// Sorted by first offset.
     pub(super) aborted: Vec<AbortedTransaction>,
-    pub(super) loaded: Instant,
+    pub(super) loaded_at: Instant,
 }
 
 impl Plan {
@@ -145,7 +145,7 @@ impl RemoteLog {
             serial: Cell::new(plan.serial),
             planned: plan.span.offsets.clone(),
             contents: OnceCell::new(),
-            used: Cell::new(now()),
+            used_at: Cell::new(now()),
             window: Cell::new(1),
             consumed: Cell::new(None),
             has_consumer: Cell::new(false),
@@ -162,7 +162,7 @@ impl RemoteLog {
             .download(&plan)
             .await
             .inspect_err(|_| self.remove(range))?;
-        range.used.set(contents.loaded);
+        range.used_at.set(contents.loaded_at);
         range.contents.get_or_init(|| contents);
         Ok(())
     }
@@ -201,7 +201,7 @@ impl RemoteLog {
             let at = len_of(&(plan.span.bytes.start..block.bytes.start));
             let frames = bytes
                 .get(at..at + len_of(&block.bytes))
-                .ok_or(FormatError::Short);
+                .ok_or(FormatError::Truncated);
             match frames.and_then(|frames| block.check(frames, self.id).map(|()| frames)) {
                 Ok(frames) => blocks.push(partition.log.copy_frames(frames, block.offsets.clone())),
                 Err(reason) if blocks.is_empty() => return Err(damaged(reason)),
@@ -225,7 +225,7 @@ impl RemoteLog {
         Ok(Contents {
             blocks,
             aborted,
-            loaded: now(),
+            loaded_at: now(),
         })
     }
 }

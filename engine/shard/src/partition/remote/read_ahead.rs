@@ -57,7 +57,7 @@ impl RemoteLog {
                 .window
                 .update(|it| it.max(GROWTH * window).min(MAX_WINDOW));
             range.has_consumer.set(true);
-            range.used.set(millrace_runtime::now());
+            range.used_at.set(millrace_runtime::now());
             next = range.offsets().end;
         }
         for _ in 0..=INDEXES_AHEAD {

@@ -166,7 +166,7 @@ impl RemoteReader<'_> {
         work: impl Future<Output = T>,
     ) -> Result<T, ReadError> {
         let closed = async {
-            self.partition.ended().await;
+            self.partition.closed().await;
             Err(ReadError::Remote("the partition is closed".to_owned()))
         };
         or(closed, async { Ok(work.await) }).await
@@ -194,7 +194,7 @@ impl RemoteLog {
             };
             return self.demand(from, len).map(|()| None);
         };
-        range.used.set(millrace_runtime::now());
+        range.used_at.set(millrace_runtime::now());
         if access == Access::Sequential {
             range.has_consumer.set(true);
             range.is_evictable.set(false);

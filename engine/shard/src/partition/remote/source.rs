@@ -24,7 +24,7 @@ pub(in crate::partition) struct Source {
     cached: Cell<Option<Summary>>,
     state: Cell<PollState>,
     /// The end of the last poll's request.
-    polled: Cell<Option<Instant>>,
+    polled_at: Cell<Option<Instant>>,
     failures: Failures,
 }
 
@@ -52,7 +52,7 @@ impl Source {
             .then(Box::default)
     }
 
-    pub(super) fn learn(&self, head: &Head) -> Result<(), TierError> {
+    pub(super) fn apply_head(&self, head: &Head) -> Result<(), TierError> {
         if head.is_purged {
             return Err(TierError::Deleted);
         }
@@ -136,7 +136,7 @@ impl RemoteReader<'_> {
     fn start_poll(self, source: &Source) {
         source.state.set(PollState::Requesting);
         if source
-            .polled
+            .polled_at
             .get()
             .is_some_and(|it| elapsed(it) >= ABANDON_TIMEOUT)
         {
@@ -158,7 +158,7 @@ impl RemoteLog {
                 }
                 Err(error) => pause = source.failures.add(&self, error, started_at),
             }
-            source.polled.set(Some(now()));
+            source.polled_at.set(Some(now()));
             source.state.set(PollState::Pausing);
         });
         sleep(pause).await;

@@ -45,7 +45,7 @@ const MIN_RATE: u64 = 16 << 20;
 
 /// Lower bound of the baseline latency, in nanoseconds. Shorter waits are not noticeable, and with
 /// `write.caching` there are hardly any.
-const SHORT: u64 = 100_000;
+const MIN_BASELINE_NS: u64 = 100_000;
 
 /// Timeout for collecting shard statistics, after which another task takes over.
 const COLLECTION_TIMEOUT: Duration = Duration::from_millis(100);
@@ -128,7 +128,7 @@ impl CatchUpRate {
     }
 
     /// Records that `bytes` are sent now.
-    pub(super) fn sent(&mut self, bytes: u64, now: Instant) {
+    pub(super) fn record_sent(&mut self, bytes: u64, now: Instant) {
         self.sent += bytes;
         self.last_sent = Some(now);
     }
@@ -139,7 +139,7 @@ impl CatchUpRate {
     }
 
     /// Returns whether the caller may send now.
-    pub(super) fn turn(&mut self, now: Instant) -> Permission {
+    pub(super) fn permission(&mut self, now: Instant) -> Permission {
         let elapsed = |since: Instant| now.saturating_duration_since(since);
         if self
             .last_sent
@@ -170,7 +170,7 @@ impl CatchUpRate {
     }
 
     /// Processes the statistics that a caller collected after `Permission::CollectStatistics`.
-    pub(super) fn learn(&mut self, now: Instant, produced: ProducerLoad) {
+    pub(super) fn record_load(&mut self, now: Instant, load: ProducerLoad) {
         if self.collecting_since.take().is_none() {
             // Another task has already delivered them.
             return;
@@ -178,13 +178,13 @@ impl CatchUpRate {
         match &self.phase {
             Phase::Burst => {}
             Phase::Settling { .. } => {
-                let before = produced;
+                let before = load;
                 self.phase = Phase::Baseline { since: now, before };
             }
             Phase::Baseline { before, .. } => {
-                let latencies = produced.latencies.since(&before.latencies);
+                let latencies = load.latencies.since(&before.latencies);
                 self.update_baseline(&latencies);
-                self.send(now + SENDING_TIME, now, produced);
+                self.send(now + SENDING_TIME, now, load);
             }
             Phase::Sending {
                 until,
@@ -192,14 +192,14 @@ impl CatchUpRate {
                 before,
             } => {
                 let (until, elapsed) = (*until, now.saturating_duration_since(*adjusted_at));
-                let latencies = produced.latencies.since(&before.latencies);
-                let added = produced.bytes.saturating_sub(before.bytes);
+                let latencies = load.latencies.since(&before.latencies);
+                let added = load.bytes.saturating_sub(before.bytes);
                 if !latencies.is_empty() && (self.baseline.is_none() || now >= until) {
                     self.pause(now);
                     return;
                 }
                 self.adapt(&latencies, per_second(added, elapsed), elapsed);
-                self.send(until, now, produced);
+                self.send(until, now, load);
             }
         }
     }
@@ -220,12 +220,12 @@ impl CatchUpRate {
 
     /// Updates the baseline from the latencies measured during a pause.
     fn update_baseline(&mut self, latencies: &Counts) {
-        let slowest = (!latencies.is_empty()).then(|| latencies.quantile(0.99));
-        self.baseline = match (self.baseline, slowest) {
-            (Some(baseline), Some(slowest)) => Some(baseline.midpoint(slowest)),
-            (None, Some(slowest)) => {
+        let p99 = (!latencies.is_empty()).then(|| latencies.quantile(0.99));
+        self.baseline = match (self.baseline, p99) {
+            (Some(baseline), Some(p99)) => Some(baseline.midpoint(p99)),
+            (None, Some(p99)) => {
                 self.rate = INITIAL_RATE;
-                Some(slowest)
+                Some(p99)
             }
             (_, None) => {
                 self.rate = UNLIMITED_RATE;
@@ -234,21 +234,21 @@ impl CatchUpRate {
         };
     }
 
-    /// Adjusts the rate from the latencies measured while sending for `elapsed`. `added` is the
+    /// Adjusts the rate from the latencies measured while sending for `elapsed`. `produce_rate` is the
     /// produce rate in bytes per second.
-    fn adapt(&mut self, latencies: &Counts, added: u64, elapsed: Duration) {
+    fn adapt(&mut self, latencies: &Counts, produce_rate: u64, elapsed: Duration) {
         let Some(baseline) = self.baseline else {
             return;
         };
         let times = u64::from(self.slowdown.get());
-        let tolerated = baseline.max(SHORT).saturating_mul(times);
+        let tolerated = baseline.max(MIN_BASELINE_NS).saturating_mul(times);
         let rate = match latencies.is_empty() {
             true => self.rate * 2,
             false if latencies.quantile(0.99) <= tolerated => self.rate / 10 * 11,
             // The achieved rate may have been below the limit.
             false => self.rate.min(per_second(self.sent, elapsed)) / 10 * 7,
         };
-        self.rate = rate.max(MIN_RATE + 2 * added).min(UNLIMITED_RATE);
+        self.rate = rate.max(MIN_RATE + 2 * produce_rate).min(UNLIMITED_RATE);
     }
 }
 
@@ -284,7 +284,7 @@ mod tests {
             }
         }
 
-        fn produced(latencies: &[u64]) -> ProducerLoad {
+        fn producer_load(latencies: &[u64]) -> ProducerLoad {
             let mut sorted = latencies.to_vec();
             sorted.sort_unstable();
             let mut counts = Counts::default();
@@ -301,17 +301,17 @@ mod tests {
         fn send(&mut self, time: Duration) -> (f64, u64) {
             let (started_at, first, mut sent) = (self.now, self.latencies.len(), 0);
             while self.now - started_at < time {
-                let (rate, duration) = match self.catch_up_rate.turn(self.now) {
+                let (rate, duration) = match self.catch_up_rate.permission(self.now) {
                     Permission::Now => {
                         let rate = (self.catch_up_rate.rate() as f64).min(self.bandwidth);
-                        self.catch_up_rate.sent(RUN, self.now);
+                        self.catch_up_rate.record_sent(RUN, self.now);
                         sent += RUN;
                         (rate, Duration::from_secs_f64(RUN as f64 / rate))
                     }
                     Permission::In(wait) => (0.0, wait),
                     Permission::CollectStatistics => {
-                        let produced = Self::produced(&self.latencies);
-                        self.catch_up_rate.learn(self.now, produced);
+                        let load = Self::producer_load(&self.latencies);
+                        self.catch_up_rate.record_load(self.now, load);
                         continue;
                     }
                 };
@@ -324,7 +324,7 @@ mod tests {
                 }
                 self.now += duration;
             }
-            let latencies = Self::produced(&self.latencies[first..]).latencies;
+            let latencies = Self::producer_load(&self.latencies[first..]).latencies;
             (sent as f64 / time.as_secs_f64(), latencies.quantile(0.99))
         }
     }
@@ -340,10 +340,10 @@ mod tests {
     fn catch_up_at_most_doubles_produce_latency() {
         let mut broker = Broker::new(1e9, true);
         broker.send(Duration::from_secs(10));
-        let (rate, slowest) = broker.send(Duration::from_secs(30));
+        let (rate, p99) = broker.send(Duration::from_secs(30));
         // Latency doubles at a quarter of the device's bandwidth.
         assert!((0.15e9..0.27e9).contains(&rate), "{rate}");
-        assert!(slowest < 2_200_000, "{slowest}");
+        assert!(p99 < 2_200_000, "{p99}");
     }
 
     #[test]
@@ -352,8 +352,8 @@ mod tests {
         broker.send(Duration::from_secs(5));
         broker.has_producers = true;
         broker.send(Duration::from_secs(10));
-        let (_, slowest) = broker.send(Duration::from_secs(10));
-        assert!(slowest < 2_200_000, "{slowest}");
+        let (_, p99) = broker.send(Duration::from_secs(10));
+        assert!(p99 < 2_200_000, "{p99}");
     }
 
     #[test]
@@ -361,12 +361,12 @@ mod tests {
         let mut broker = Broker::new(1e9, true);
         for _ in 0..3 {
             for _ in 0..BURST_BYTES / RUN {
-                let permission = broker.catch_up_rate.turn(broker.now);
+                let permission = broker.catch_up_rate.permission(broker.now);
                 assert_eq!(
                     (permission, broker.catch_up_rate.rate()),
                     (Permission::Now, UNLIMITED_RATE)
                 );
-                broker.catch_up_rate.sent(RUN, broker.now);
+                broker.catch_up_rate.record_sent(RUN, broker.now);
             }
             broker.now += 2 * IDLE_RESET_TIME;
         }
@@ -378,24 +378,24 @@ mod tests {
         let mut now = Instant::now();
         catch_up_rate.send(now + SENDING_TIME, now, ProducerLoad::default());
         now += ADJUSTMENT_INTERVAL;
-        assert_eq!(catch_up_rate.turn(now), Permission::CollectStatistics);
-        assert_eq!(catch_up_rate.turn(now), Permission::Now);
+        assert_eq!(catch_up_rate.permission(now), Permission::CollectStatistics);
+        assert_eq!(catch_up_rate.permission(now), Permission::Now);
         now += COLLECTION_TIMEOUT;
-        let message = "who was to ask has gone away, perhaps";
+        let message = "the task that was to collect may have ended";
         assert_eq!(
-            catch_up_rate.turn(now),
+            catch_up_rate.permission(now),
             Permission::CollectStatistics,
             "{message}"
         );
-        catch_up_rate.learn(now, ProducerLoad::default());
+        catch_up_rate.record_load(now, ProducerLoad::default());
         let rate = catch_up_rate.rate();
-        catch_up_rate.learn(now, ProducerLoad::default());
+        catch_up_rate.record_load(now, ProducerLoad::default());
         assert_eq!(
             catch_up_rate.rate(),
             rate,
             "a repeated sample does not change the rate"
         );
-        assert_eq!(catch_up_rate.turn(now), Permission::Now);
+        assert_eq!(catch_up_rate.permission(now), Permission::Now);
     }
 
     #[test]

@@ -52,7 +52,7 @@ pub struct ReplicaContextParts {
     /// The broker-wide throttle for followers that catch up.
     pub throttle: Arc<Throttle>,
     /// Collects the producer statistics of all shards.
-    pub produced: CollectProducerLoad,
+    pub collect_producer_load: CollectProducerLoad,
     /// The shard's metrics.
     pub metrics: ShardMetrics,
     /// The shard's memory budget.
@@ -86,7 +86,7 @@ pub struct ReplicaContext {
     /// Producers whose batches for this shard's partitions were rejected.
     pub rejected_sequences: RejectedSequences<LogId>,
     pub(super) throttle: Arc<Throttle>,
-    pub(super) produced: CollectProducerLoad,
+    pub(super) collect_producer_load: CollectProducerLoad,
     pub(super) feature_level: Box<dyn Fn() -> u16>,
     schedule_maintenance: Box<dyn Fn(LogId, Timestamp)>,
     pub(crate) withdraw: Box<dyn Fn(LogId)>,
@@ -94,7 +94,7 @@ pub struct ReplicaContext {
     pub(super) proposals: Rc<Proposals>,
     resignations: Rc<Resignations>,
     /// The highest session number used by any removed replica.
-    sessions: Cell<u64>,
+    max_session_number: Cell<u64>,
     pullers: OnceCell<Pullers>,
     pub(crate) other_replicas: OnceCell<Rc<dyn OtherReplicas>>,
     wake_times: WakeTimes,
@@ -127,14 +127,14 @@ impl ReplicaContext {
             catch_up_window: MemoryBudget::new(window, usize::MAX),
             rejected_sequences: RejectedSequences::default(),
             throttle: parts.throttle,
-            produced: parts.produced,
+            collect_producer_load: parts.collect_producer_load,
             feature_level: parts.feature_level,
             schedule_maintenance: parts.schedule_maintenance,
             withdraw: parts.withdraw,
             name_of: parts.name_of,
             resignations: Rc::new(Resignations::new(Rc::clone(&proposals))),
             proposals,
-            sessions: Cell::default(),
+            max_session_number: Cell::default(),
             pullers: OnceCell::new(),
             other_replicas: OnceCell::new(),
             wake_times: WakeTimes::default(),
@@ -152,21 +152,21 @@ impl ReplicaContext {
     /// Throttles a low-priority reader that has just read `bytes` of old data, in favor of
     /// producers and followers. Returns when the reader may continue.
     pub async fn throttle_reader(&self, bytes: usize) {
-        self.throttle.take(bytes, millrace_runtime::now());
+        self.throttle.charge(bytes, millrace_runtime::now());
         loop {
-            match self.throttle.turn(millrace_runtime::now()) {
+            match self.throttle.permission(millrace_runtime::now()) {
                 Permission::Now => return,
                 Permission::In(wait) => sleep(wait).await,
                 Permission::CollectStatistics => {
-                    let produced = (self.produced)().await;
-                    self.throttle.learn(millrace_runtime::now(), produced);
+                    let load = (self.collect_producer_load)().await;
+                    self.throttle.record_load(millrace_runtime::now(), load);
                 }
             }
         }
     }
 
     /// Sets the link used to reach leaders. Only the first call takes effect.
-    pub fn link(self: &Rc<Self>, link: impl Link + 'static) {
+    pub fn set_link(self: &Rc<Self>, link: impl Link + 'static) {
         let _ = self.pullers.set(Pullers::new(self, link));
     }
 
@@ -249,7 +249,7 @@ impl ReplicaContext {
     /// sessions of an earlier replica of the same partition here, and would treat lower numbers as
     /// stale.
     pub fn session(&self, broker_epoch: BrokerEpoch) -> SessionId {
-        let number = self.sessions.get();
+        let number = self.max_session_number.get();
         SessionId {
             broker_epoch,
             number,
@@ -258,7 +258,8 @@ impl ReplicaContext {
 
     /// Removes a partition whose replica last used `session`.
     pub fn forget(&self, log: LogId, session: SessionId) {
-        self.sessions.set(self.sessions.get().max(session.number));
+        self.max_session_number
+            .set(self.max_session_number.get().max(session.number));
         if let Some(pullers) = self.pullers.get() {
             pullers.forget(log);
         }

@@ -59,7 +59,7 @@ pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, pull
             }
         }
         // The replicas subscribe again after a backoff.
-        puller.lost();
+        puller.notify_stream_lost();
     }
 }
 
@@ -87,7 +87,7 @@ async fn follow_stream(
         write(puller, &mut outgoing).await.map_err(|_| ENDED)
     };
     let reading = async {
-        let buffered = opened(puller, &mut incoming).await?;
+        let buffered = read_open_response(puller, &mut incoming).await?;
         let mut reader = Reader {
             context,
             puller,
@@ -124,7 +124,10 @@ async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), Stre
 }
 
 /// Reads the response to the opening message and returns the bytes received after it.
-async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQueue, EndReason> {
+async fn read_open_response(
+    puller: &Puller,
+    incoming: &mut impl Incoming,
+) -> Result<ChunkQueue, EndReason> {
     const INVALID_RESPONSE: EndReason = "the leader's response is invalid";
     let mut reader = MessageReader::default();
     let preface = loop {
@@ -174,11 +177,11 @@ impl<I: Incoming> Reader<'_, I> {
         loop {
             match self.records.next_record::<LeaderRecord>() {
                 Ok(Some(record)) => {
-                    time_slice.awaiting(self.handle_message(record)).await?;
+                    time_slice.wait_for(self.handle_message(record)).await?;
                     time_slice.proceed().await;
                 }
                 Ok(None) => {
-                    let chunk = time_slice.awaiting(self.incoming.chunk()).await;
+                    let chunk = time_slice.wait_for(self.incoming.chunk()).await;
                     self.records.push(chunk.map_err(|_| ENDED)?);
                 }
                 Err(_) => return Err("the leader sent an invalid message"),
@@ -222,7 +225,7 @@ impl<I: Incoming> Reader<'_, I> {
     }
 
     /// Reserves memory for the `len` bytes that follow a record, and reads them.
-    async fn run(&mut self, len: usize) -> Result<(Vec<Bytes>, Permit), EndReason> {
+    async fn read_run(&mut self, len: usize) -> Result<(Vec<Bytes>, Permit), EndReason> {
         let budget = &self.context.budget;
         if len > budget.limit().max(MAX_FRAME_LEN) {
             return Err("the leader's frames are longer than any valid run");
@@ -244,7 +247,7 @@ impl<I: Incoming> Reader<'_, I> {
 
     /// Reads a tier state and passes it to the partition.
     async fn tier(&mut self, log: LogId, session: u64, len: usize) -> Result<(), EndReason> {
-        let (chunks, _memory) = self.run(len).await?;
+        let (chunks, _memory) = self.read_run(len).await?;
         let bytes = chunks.concat();
         let tier = bytes
             .first_chunk()
@@ -269,7 +272,7 @@ impl<I: Incoming> Reader<'_, I> {
         session: u64,
         body: LeaderBody,
     ) -> Result<(), EndReason> {
-        let (chunks, memory) = self.run(body.run_len()).await?;
+        let (chunks, memory) = self.read_run(body.run_len()).await?;
         let snapshot = snapshots::check(body, chunks).await;
         let Some((partition, session)) = self.puller.in_session(log, session) else {
             return Ok(());
@@ -296,7 +299,7 @@ impl<I: Incoming> Reader<'_, I> {
             StreamClass::Live => None,
             StreamClass::CatchUp => Some(self.catch_up_room(len).await),
         };
-        let (chunks, memory) = self.run(len).await?;
+        let (chunks, memory) = self.read_run(len).await?;
         // The session may have ended meanwhile.
         let Some((partition, session)) = self.puller.in_session(log, session) else {
             return Ok(());

@@ -71,7 +71,7 @@ impl<T> LatestMessages<T> {
         self.order.borrow().is_empty()
     }
 
-    /// Returns the notice that fires when a partition is added to the queue.
+    /// Returns the notification that fires when a partition is added to the queue.
     pub(super) fn changed(&self) -> &Notify {
         &self.changed
     }

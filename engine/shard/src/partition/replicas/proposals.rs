@@ -43,11 +43,11 @@ pub(crate) type Propose =
 pub(super) struct Proposals {
     broker: BrokerId,
     propose: Propose,
-    queue: RefCell<VecDeque<Queued>>,
-    runs: Cell<bool>,
+    queue: RefCell<VecDeque<QueuedProposal>>,
+    is_running: Cell<bool>,
 }
 
-struct Queued {
+struct QueuedProposal {
     partition: Weak<Partition>,
     log: LogId,
     /// This broker's epoch.
@@ -61,7 +61,7 @@ impl Proposals {
             broker,
             propose,
             queue: RefCell::default(),
-            runs: Cell::new(false),
+            is_running: Cell::new(false),
         }
     }
 
@@ -88,13 +88,13 @@ impl Proposals {
         proposal: Proposal,
     ) {
         let broker_epoch = proposal.in_sync.get(&self.broker).copied();
-        self.queue.borrow_mut().push_back(Queued {
+        self.queue.borrow_mut().push_back(QueuedProposal {
             partition: Weak::clone(partition),
             log,
             broker_epoch: broker_epoch.unwrap_or_default(),
             proposal,
         });
-        if self.runs.replace(true) {
+        if self.is_running.replace(true) {
             return;
         }
         let proposals = Rc::clone(self);
@@ -137,11 +137,11 @@ impl Proposals {
                 notify(&queued, outcome);
             }
         }
-        self.runs.set(false);
+        self.is_running.set(false);
     }
 }
 
-fn alter(queued: &Queued) -> AlterPartition {
+fn alter(queued: &QueuedProposal) -> AlterPartition {
     let proposal = &queued.proposal;
     let members = proposal.in_sync.iter();
     AlterPartition {
@@ -156,7 +156,7 @@ fn alter(queued: &Queued) -> AlterPartition {
     }
 }
 
-fn notify(queued: &Queued, outcome: Result<PartitionOutcome, ErrorCode>) {
+fn notify(queued: &QueuedProposal, outcome: Result<PartitionOutcome, ErrorCode>) {
     // Each leadership numbers its proposals from 1, so a late response must not reach the next one.
     let proposed_in = Some(queued.proposal.leader_epoch);
     let partition = queued.partition.upgrade();

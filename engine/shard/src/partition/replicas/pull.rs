@@ -66,13 +66,13 @@ pub(super) struct Puller {
     pub(super) shard: ShardId,
     pub(super) class: StreamClass,
     pub(super) latest_messages: LatestMessages<FollowerRecord>,
-    pub(super) followed: RefCell<HashMap<LogId, Followed>>,
+    pub(super) followed: RefCell<HashMap<LogId, FollowedPartition>>,
     /// When the subscriptions were last extended.
-    extended: Cell<Instant>,
+    extended_at: Cell<Instant>,
 }
 
 /// A following partition and its current session.
-pub(super) struct Followed {
+pub(super) struct FollowedPartition {
     pub(super) partition: Weak<Partition>,
     pub(super) session: SessionId,
 }
@@ -115,7 +115,7 @@ impl Pullers {
                 class,
                 latest_messages: LatestMessages::default(),
                 followed: RefCell::default(),
-                extended: Cell::new(now()),
+                extended_at: Cell::new(now()),
             });
             (self.start)(Rc::clone(&puller));
             puller
@@ -123,7 +123,7 @@ impl Pullers {
         let session = message.session();
         if matches!(message, FollowerMessage::Subscribe { .. }) {
             let partition = Weak::clone(partition);
-            let followed = Followed { partition, session };
+            let followed = FollowedPartition { partition, session };
             puller.followed.borrow_mut().insert(log, followed);
         }
         puller
@@ -146,7 +146,7 @@ impl Puller {
         let (log, record) = self.latest_messages.take()?;
         if record.body == FollowerBody::Unsubscribe {
             let mut followed = self.followed.borrow_mut();
-            let is_ended = |followed: &Followed| followed.session.number <= record.session;
+            let is_ended = |followed: &FollowedPartition| followed.session.number <= record.session;
             if followed.get(&log).is_some_and(is_ended) {
                 followed.remove(&log);
             }
@@ -171,15 +171,15 @@ impl Puller {
     /// would queue again, so that on a slow link or disk no response would arrive in time.
     pub(super) async fn keep_subscriptions(&self) -> Infallible {
         loop {
-            sleep(EXTEND_INTERVAL.saturating_sub(elapsed(self.extended.get()))).await;
-            self.extended.set(now());
+            sleep(EXTEND_INTERVAL.saturating_sub(elapsed(self.extended_at.get()))).await;
+            self.extended_at.set(now());
             self.extend_subscriptions();
         }
     }
 
     /// Restarts the timeout of each subscription that awaits its response.
     fn extend_subscriptions(&self) {
-        let open = |it: &Followed| Some((it.partition.upgrade()?, it.session));
+        let open = |it: &FollowedPartition| Some((it.partition.upgrade()?, it.session));
         let followed: Vec<_> = self.followed.borrow().values().filter_map(open).collect();
         for (partition, session) in followed {
             partition.handle_input(Input::Follower(FollowerInput::StreamBusy(session)));
@@ -187,10 +187,10 @@ impl Puller {
     }
 
     /// Notifies all following partitions that the stream was lost or could not be opened.
-    pub(super) fn lost(&self) {
+    pub(super) fn notify_stream_lost(&self) {
         self.latest_messages.clear();
         let followed = std::mem::take(&mut *self.followed.borrow_mut());
-        for Followed { partition, session } in followed.into_values() {
+        for FollowedPartition { partition, session } in followed.into_values() {
             if let Some(partition) = partition.upgrade() {
                 partition.handle_input(Input::Follower(FollowerInput::StreamLost(session)));
             }

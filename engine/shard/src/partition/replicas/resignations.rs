@@ -31,7 +31,7 @@ const PARTITIONS_PER_COMMAND: usize = 1000;
 pub(super) struct Resignations {
     proposals: Rc<Proposals>,
     pending: RefCell<BTreeMap<LogId, PendingResignation>>,
-    runs: Cell<bool>,
+    is_running: Cell<bool>,
 }
 
 struct PendingResignation {
@@ -48,7 +48,7 @@ impl Resignations {
         Self {
             proposals,
             pending: RefCell::default(),
-            runs: Cell::new(false),
+            is_running: Cell::new(false),
         }
     }
 
@@ -67,7 +67,7 @@ impl Resignations {
             is_logged: false,
         };
         self.pending.borrow_mut().insert(log, resignation);
-        if self.runs.replace(true) {
+        if self.is_running.replace(true) {
             return;
         }
         let resignations = Rc::clone(self);
@@ -100,7 +100,7 @@ impl Resignations {
                 }
             }
         }
-        self.runs.set(false);
+        self.is_running.set(false);
     }
 
     /// Drops obsolete resignations and returns those that are due.
@@ -132,11 +132,11 @@ impl Resignations {
     ) {
         let log = resignation.log;
         let mut pending = self.pending.borrow_mut();
-        let wanted = pending.get_mut(&log);
-        let Some(wanted) = wanted.filter(|wanted| wanted.epoch == resignation.leader_epoch) else {
+        let entry = pending.get_mut(&log);
+        let Some(entry) = entry.filter(|entry| entry.epoch == resignation.leader_epoch) else {
             return;
         };
-        let partition = wanted.partition.upgrade();
+        let partition = entry.partition.upgrade();
         let name = partition.as_ref().map(|partition| partition.name());
         if code != ErrorCode::EligibleLeadersNotAvailable {
             millrace_log::warn!(partition = name, ?code, "resigned as leader");
@@ -147,12 +147,12 @@ impl Resignations {
             .as_ref()
             .and_then(|it| it.propose_successor(broker_epoch))
         {
-            self.proposals.add(&wanted.partition, log, proposal);
-            wanted.at = millrace_runtime::now() + RETRY_INTERVAL;
+            self.proposals.add(&entry.partition, log, proposal);
+            entry.at = millrace_runtime::now() + RETRY_INTERVAL;
             return;
         }
-        wanted.at = millrace_runtime::now() + NO_SUCCESSOR_RETRY;
-        if !std::mem::replace(&mut wanted.is_logged, true) {
+        entry.at = millrace_runtime::now() + NO_SUCCESSOR_RETRY;
+        if !std::mem::replace(&mut entry.is_logged, true) {
             millrace_log::error!(
                 partition = name,
                 "no other in-sync replica can become leader: writes are rejected until one returns or this broker restarts on a working disk"

@@ -38,7 +38,7 @@ use super::context::ReplicaContext;
 use super::latest_messages::LatestMessages;
 use super::snapshots::restart_message;
 use super::stream::{Outgoing, StreamClass, StreamEnded, put_record};
-use super::throttle::{Permission, RECHECK_INTERVAL, Throttled};
+use super::throttle::{ApplicableLimits, Permission, RECHECK_INTERVAL};
 use super::tier_messages::TierMessages;
 use super::translate::{leader_body, wire_mark};
 use crate::join::now_or_never;
@@ -342,8 +342,8 @@ impl FollowerStream {
                 }
                 Next::Wait(time) => time,
                 Next::CollectStatistics => {
-                    let produced = (context.produced)().await;
-                    context.throttle.learn(millrace_runtime::now(), produced);
+                    let load = (context.collect_producer_load)().await;
+                    context.throttle.record_load(millrace_runtime::now(), load);
                     continue;
                 }
             };
@@ -371,7 +371,7 @@ impl FollowerStream {
         let records = read.runs.last().map_or(0, |run| run.next.0 - from.0);
         self.backlogs.borrow_mut().reduce(log, records);
         let (len, now) = (len_of(&read.runs), millrace_runtime::now());
-        context.throttle.take(len, now);
+        context.throttle.charge(len, now);
         context
             .throttle
             .charge_throttled(len, now, || self.throttled(context, &read.job));
@@ -389,10 +389,10 @@ impl FollowerStream {
         if ready + pending.iter().map(|it| it.reserved).sum::<usize>() >= READ_WINDOW {
             return Next::Wait(None);
         }
-        let (mut slow, mut wait) = (self.background.borrow_mut(), None);
+        let (mut background, mut wait) = (self.background.borrow_mut(), None);
         for _ in 0..ReadQueue::COUNT {
             *queue = queue.next();
-            let jobs = &mut slow[*queue as usize];
+            let jobs = &mut background[*queue as usize];
             if *queue == ReadQueue::Throttled && !jobs.is_empty() {
                 // A read is charged only when it completes, so concurrent reads are a burst.
                 if pending.iter().any(|it| it.queue == ReadQueue::Throttled)
@@ -414,7 +414,7 @@ impl FollowerStream {
     /// Takes the first of `jobs` that the throttles allow.
     fn next_throttled(&self, context: &ReplicaContext, jobs: &mut VecDeque<Job>) -> Next {
         let now = millrace_runtime::now();
-        let mut wait = match context.throttle.turn(now) {
+        let mut wait = match context.throttle.permission(now) {
             Permission::Now => None,
             Permission::In(wait) => return Next::Wait(Some(wait.min(RECHECK_INTERVAL))),
             Permission::CollectStatistics => return Next::CollectStatistics,
@@ -422,7 +422,7 @@ impl FollowerStream {
         let at = jobs.iter().position(|next| {
             let delay = context
                 .throttle
-                .holds(now, || self.throttled(context, next));
+                .remaining_wait(now, || self.throttled(context, next));
             wait = wait.into_iter().chain(delay).min();
             delay.is_none()
         });
@@ -433,11 +433,11 @@ impl FollowerStream {
     }
 
     /// Returns the replication throttles that apply to a job's replica.
-    fn throttled(&self, context: &ReplicaContext, job: &Job) -> Throttled {
+    fn throttled(&self, context: &ReplicaContext, job: &Job) -> ApplicableLimits {
         let settings = job.partition.log().settings();
         let (partition, follower) = (job.partition.id().parent().partition, self.follower);
         let by_follower = settings.follower_throttled.contains(partition, follower);
-        Throttled {
+        ApplicableLimits {
             by_leader: settings
                 .leader_throttled
                 .contains(partition, context.broker),
@@ -458,7 +458,7 @@ impl FollowerStream {
                 // The accepted data is not in a page yet.
                 Ok(runs) if runs.is_empty() => {
                     let ended = async {
-                        job.partition.ended().await;
+                        job.partition.closed().await;
                     };
                     or(changed, ended).await;
                 }

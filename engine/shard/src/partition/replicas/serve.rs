@@ -56,7 +56,7 @@ pub async fn serve_replica_stream(
     buffered: ChunkQueue,
 ) {
     let opening = match check(&context, from, &open) {
-        Ok(()) => opened(&context),
+        Ok(()) => open_response(&context),
         Err(rejection) => {
             millrace_log::warn!(%from, refusal = %rejection, "refused a replica stream");
             let rejected = encode(StreamKind::Control, &Response::Error(wire_error(rejection)));
@@ -87,12 +87,12 @@ pub async fn serve_replica_stream(
         outgoing.write(&mut [opening]).await?;
         stream.write(&mut outgoing).await
     };
-    let slow = async {
+    let background = async {
         stream.run_background_reader(&context).await;
         Ok(())
     };
     // The first future to finish cancels the others.
-    let _ended: Result<(), StreamEnded> = or(or(reading, writing), slow).await;
+    let _ended: Result<(), StreamEnded> = or(or(reading, writing), background).await;
     stream.end();
 }
 
@@ -111,7 +111,7 @@ fn check(context: &ReplicaContext, from: BrokerId, open: &ReplicaOpen) -> Result
     }
 }
 
-fn opened(context: &ReplicaContext) -> Bytes {
+fn open_response(context: &ReplicaContext) -> Bytes {
     let opened = ReplicaOpened {
         broker: context.broker,
         broker_epoch: context.broker_epoch.get(),
@@ -151,7 +151,7 @@ impl<P: FindPartition> Reader<P> {
                     self.handle_message(record).await;
                     time_slice.proceed().await;
                 }
-                Ok(None) => records.push(time_slice.awaiting(incoming.chunk()).await?),
+                Ok(None) => records.push(time_slice.wait_for(incoming.chunk()).await?),
                 Err(error) => {
                     millrace_log::warn!(from = %self.from, %error, "a follower sent an invalid message");
                     return Err(StreamEnded);

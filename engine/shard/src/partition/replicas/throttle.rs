@@ -19,7 +19,7 @@ use super::catch_up_rate::{CatchUpRate, ProducerLoad};
 
 /// Maximum period for which unused rate is saved up, so that a short pause does not slow a follower
 /// down.
-const SAVED: Duration = Duration::from_millis(200);
+const MAX_BURST_TIME: Duration = Duration::from_millis(200);
 
 /// Interval at which a throttled replica rechecks its rate, which may have been raised or removed.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub struct ReplicationRates {
 
 /// The limits that apply to a replica.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Throttled {
+pub(super) struct ApplicableLimits {
     pub(super) by_leader: bool,
     pub(super) by_follower: Option<BrokerId>,
 }
@@ -46,7 +46,7 @@ pub(super) enum Permission {
     Now,
     /// Wait for this duration.
     In(Duration),
-    /// The caller must first collect the producer statistics and pass them to [`Throttle::learn`].
+    /// The caller must first collect the producer statistics and pass them to [`Throttle::record_load`].
     CollectStatistics,
 }
 
@@ -88,7 +88,7 @@ impl Throttle {
     }
 
     /// Replaces the limits given to [`Throttle::new`].
-    pub fn bound(&self, bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) {
+    pub fn set_limits(&self, bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) {
         let mut state = self.state();
         if state.slowdown != slowdown {
             state.slowdown = slowdown;
@@ -106,7 +106,7 @@ impl Throttle {
     }
 
     /// Replaces the replication rates.
-    pub fn allow(&self, rates: ReplicationRates) {
+    pub fn set_rates(&self, rates: ReplicationRates) {
         let mut state = self.state();
         if state.rates != rates {
             state.rates = rates;
@@ -116,10 +116,10 @@ impl Throttle {
     }
 
     /// Returns the remaining wait, if any, of a replica whose limits `throttled` returns.
-    pub(super) fn holds(
+    pub(super) fn remaining_wait(
         &self,
         now: Instant,
-        throttled: impl FnOnce() -> Throttled,
+        throttled: impl FnOnce() -> ApplicableLimits,
     ) -> Option<Duration> {
         let state = self.state();
         if state.rates == ReplicationRates::default() {
@@ -139,7 +139,7 @@ impl Throttle {
         &self,
         bytes: usize,
         now: Instant,
-        throttled: impl FnOnce() -> Throttled,
+        throttled: impl FnOnce() -> ApplicableLimits,
     ) {
         let mut state = self.state();
         if state.rates == ReplicationRates::default() {
@@ -167,38 +167,40 @@ impl Throttle {
         ];
         let followers = state.rates.followers.values().copied();
         let lowest = limits.into_iter().flatten().chain(followers).min();
-        lowest.is_none_or(|rate| u128::from(rate) * SAVED.as_millis() >= bytes as u128 * 1000)
+        lowest.is_none_or(|rate| {
+            u128::from(rate) * MAX_BURST_TIME.as_millis() >= bytes as u128 * 1000
+        })
     }
 
     /// Returns whether a catch-up read may start at `now`.
-    pub(super) fn turn(&self, now: Instant) -> Permission {
+    pub(super) fn permission(&self, now: Instant) -> Permission {
         let mut state = self.state();
         let next = state.next;
-        let for_bound = next.map_or(Duration::ZERO, |next| next.saturating_duration_since(now));
+        let rate_wait = next.map_or(Duration::ZERO, |next| next.saturating_duration_since(now));
         let for_producers = state
             .catch_up_rate
             .as_mut()
-            .map(|catch_up_rate| catch_up_rate.turn(now));
+            .map(|catch_up_rate| catch_up_rate.permission(now));
         match for_producers.unwrap_or(Permission::Now) {
-            Permission::Now if for_bound.is_zero() => Permission::Now,
-            Permission::Now => Permission::In(for_bound),
-            Permission::In(wait) => Permission::In(wait.max(for_bound)),
+            Permission::Now if rate_wait.is_zero() => Permission::Now,
+            Permission::Now => Permission::In(rate_wait),
+            Permission::In(wait) => Permission::In(wait.max(rate_wait)),
             Permission::CollectStatistics => Permission::CollectStatistics,
         }
     }
 
     /// Supplies the broker's producer statistics as of `now`.
-    pub(super) fn learn(&self, now: Instant, produced: ProducerLoad) {
+    pub(super) fn record_load(&self, now: Instant, load: ProducerLoad) {
         if let Some(catch_up_rate) = &mut self.state().catch_up_rate {
-            catch_up_rate.learn(now, produced);
+            catch_up_rate.record_load(now, load);
         }
     }
 
     /// Charges `bytes` to the catch-up rate.
-    pub(super) fn take(&self, bytes: usize, now: Instant) {
+    pub(super) fn charge(&self, bytes: usize, now: Instant) {
         let mut state = self.state();
         let tolerated = state.catch_up_rate.as_mut().map(|catch_up_rate| {
-            catch_up_rate.sent(bytes as u64, now);
+            catch_up_rate.record_sent(bytes as u64, now);
             catch_up_rate.rate()
         });
         let bound = state.bytes_per_second.map(NonZeroU64::get);
@@ -212,7 +214,7 @@ impl Throttle {
 /// Returns the earliest time of the next read after `bytes` at `rate` bytes per second. A rate of
 /// zero is treated as one.
 fn next_after(next: Option<Instant>, bytes: usize, rate: u64, now: Instant) -> Instant {
-    let earliest = now.checked_sub(SAVED).unwrap_or(now);
+    let earliest = now.checked_sub(MAX_BURST_TIME).unwrap_or(now);
     let start = next.map_or(earliest, |next| next.max(earliest));
     let nanos = (bytes as u128) * 1_000_000_000 / u128::from(rate.max(1));
     let duration = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
@@ -227,13 +229,13 @@ mod tests {
     fn take(throttle: &Throttle, bytes: usize, now: Instant) -> Instant {
         let mut now = now;
         loop {
-            match throttle.turn(now) {
+            match throttle.permission(now) {
                 Permission::Now => break,
                 Permission::In(wait) => now += wait,
-                Permission::CollectStatistics => throttle.learn(now, ProducerLoad::default()),
+                Permission::CollectStatistics => throttle.record_load(now, ProducerLoad::default()),
             }
         }
-        throttle.take(bytes, now);
+        throttle.charge(bytes, now);
         now
     }
 
@@ -264,7 +266,7 @@ mod tests {
         assert!(Throttle::new(None, None).allows_burst(usize::MAX));
         let throttle = Throttle::new(NonZeroU64::new(5000), None);
         assert!(throttle.allows_burst(1000) && !throttle.allows_burst(1001));
-        throttle.allow(ReplicationRates {
+        throttle.set_rates(ReplicationRates {
             leader: None,
             followers: BTreeMap::from([(BrokerId(2), 500)]),
         });
@@ -276,10 +278,10 @@ mod tests {
         let throttle = Throttle::new(NonZeroU64::new(1), None);
         let start = Instant::now();
         take(&throttle, 1 << 20, start);
-        assert!(matches!(throttle.turn(start), Permission::In(_)));
-        throttle.bound(None, None);
+        assert!(matches!(throttle.permission(start), Permission::In(_)));
+        throttle.set_limits(None, None);
         assert_eq!(take(&throttle, usize::MAX, start), start);
-        throttle.bound(NonZeroU64::new(1000), Some(NonZeroU32::MIN));
+        throttle.set_limits(NonZeroU64::new(1000), Some(NonZeroU32::MIN));
         let last = (0..10).fold(start, |now, _| take(&throttle, 1000, now));
         assert!(last - start > Duration::from_secs(8));
     }
@@ -293,11 +295,11 @@ mod tests {
     }
 
     /// Returns the bytes that a continuously fetching replica gets in ten seconds.
-    fn fetched_bytes(throttle: &Throttle, throttled: Throttled) -> usize {
+    fn fetched_bytes(throttle: &Throttle, throttled: ApplicableLimits) -> usize {
         let start = Instant::now();
         let (mut now, mut total) = (start, 0);
         while now - start < Duration::from_secs(10) {
-            match throttle.holds(now, || throttled) {
+            match throttle.remaining_wait(now, || throttled) {
                 Some(wait) => now += wait,
                 None => {
                     throttle.charge_throttled(1000, now, || throttled);
@@ -312,29 +314,29 @@ mod tests {
     #[test]
     fn leader_and_follower_throttles_both_apply() {
         let follower = BrokerId(2);
-        let all = Throttled {
+        let all = ApplicableLimits {
             by_leader: true,
             by_follower: Some(follower),
         };
-        let unthrottled = Throttled {
+        let unthrottled = ApplicableLimits {
             by_leader: false,
             by_follower: None,
         };
         let throttle = Throttle::new(None, None);
         assert_eq!(fetched_bytes(&throttle, all), 10_000_000, "no rate is set");
-        throttle.allow(ReplicationRates {
+        throttle.set_rates(ReplicationRates {
             leader: Some(20_000),
             followers: BTreeMap::from([(follower, 10_000)]),
         });
         let at = |throttled| fetched_bytes(&throttle, throttled) / 1000;
         assert!((100..110).contains(&at(all)), "the lower rate applies");
         assert_eq!(at(unthrottled), 10_000);
-        throttle.allow(ReplicationRates {
+        throttle.set_rates(ReplicationRates {
             leader: Some(20_000),
             ..ReplicationRates::default()
         });
         assert!((200..210).contains(&at(all)));
-        throttle.allow(ReplicationRates::default());
+        throttle.set_rates(ReplicationRates::default());
         assert_eq!(at(all), 10_000);
     }
 }

@@ -3,7 +3,7 @@
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::partition::{Acks, Effect, FollowerInput, FollowerMessage, Input};
 
-use super::truncation::Cut;
+use super::truncation::Truncation;
 use crate::clock;
 use crate::partition::Partition;
 use crate::partition::replicas::Job;
@@ -16,12 +16,12 @@ impl Partition {
             Effect::HighWatermark(_) | Effect::Class(_) => {}
             Effect::FailWaiting => {
                 let code = ErrorCode::NotEnoughReplicasAfterAppend;
-                self.lose(Acks::All, role.high_watermark.get(), code);
+                self.fail_above(Acks::All, role.high_watermark.get(), code);
             }
             Effect::LeadershipLost => {
                 let code = ErrorCode::NotLeaderOrFollower;
-                self.lose(Acks::All, Offset::ZERO, code);
-                self.lose(Acks::Leader, Offset::ZERO, code);
+                self.fail_above(Acks::All, Offset::ZERO, code);
+                self.fail_above(Acks::Leader, Offset::ZERO, code);
                 role.followers.borrow_mut().clear();
                 self.report_ends();
             }
@@ -65,7 +65,7 @@ impl Partition {
                 self.context
                     .resign(&self.weak_self, self.id, role.epoch.get());
             }
-            Effect::Pull { to, message } => {
+            Effect::SendToLeader { to, message } => {
                 if matches!(message, FollowerMessage::Subscribe { .. }) {
                     role.stream.set(role.stream_class());
                 }
@@ -78,8 +78,8 @@ impl Partition {
                 );
             }
             Effect::Append => self.append_incoming(),
-            Effect::Truncate(to) => self.cut(Cut::Truncate(to)),
-            Effect::Reset(to) => self.cut(Cut::Reset(to)),
+            Effect::Truncate(to) => self.start_truncation(Truncation::Truncate(to)),
+            Effect::Reset(to) => self.start_truncation(Truncation::Reset(to)),
             Effect::SetLogStart(to) => {
                 self.set_cleanup_limits();
                 self.advance_start(to);

@@ -64,7 +64,7 @@ pub(super) struct RoleState {
     /// The in-sync and eligible replicas in the metadata, which have all committed records.
     complete_replicas: RefCell<Vec<BrokerId>>,
     /// Whether the metadata names this broker as the leader.
-    named: Cell<bool>,
+    is_assigned_leader: Cell<bool>,
     /// See [`Replica::await_comparison`].
     awaits_comparison: Cell<bool>,
     /// The leader epoch whose recovery appends its markers only after that comparison.
@@ -104,7 +104,7 @@ impl RoleState {
             is_only_replica: Cell::new(true),
             in_sync: Cell::new(false),
             complete_replicas: RefCell::default(),
-            named: Cell::new(false),
+            is_assigned_leader: Cell::new(false),
             awaits_comparison: Cell::new(false),
             deferred_markers: Cell::new(None),
             postponed_reset: Cell::new(None),
@@ -124,7 +124,7 @@ impl RoleState {
 
     /// Returns whether the metadata names this broker as the leader.
     pub(super) fn is_assigned_leader(&self) -> bool {
-        self.named.get()
+        self.is_assigned_leader.get()
     }
 
     pub(super) fn is_truncating(&self) -> bool {
@@ -160,7 +160,7 @@ impl Partition {
             .complete_replicas
             .replace([&state.in_sync[..], &state.eligible].concat());
         let is_assigned_leader = assignment.leader == Some(self.context.broker);
-        self.role.named.set(is_assigned_leader);
+        self.role.is_assigned_leader.set(is_assigned_leader);
         if self.role.replica.borrow().is_none() {
             let ends = self.ends();
             let view = LogView::new(ends, self.log.leader_epochs());
@@ -226,8 +226,8 @@ impl Partition {
     /// Restarts the state machine if it had failed.
     pub(super) fn restart_after_repair(&self) {
         // A leader cannot resume an epoch in which it has written, so it waits for the next one.
-        let has_led =
-            self.role.named.get() && self.log.leader_epochs().latest() == Some(self.leader_epoch());
+        let has_led = self.role.is_assigned_leader.get()
+            && self.log.leader_epochs().latest() == Some(self.leader_epoch());
         if (!has_led || self.is_only_replica()) && self.role.failed.replace(false) {
             self.repair.handover.borrow_mut().finish();
             let ends = self.ends();
@@ -396,13 +396,14 @@ impl Partition {
             let replica = self.role.replica.borrow();
             replica.as_ref().and_then(Replica::next_deadline)
         };
-        let set = self.role.tick_at.get();
-        let Some(at) = deadline.filter(|at| set.is_none_or(|set| *at < set)) else {
+        let scheduled = self.role.tick_at.get();
+        let Some(at) = deadline.filter(|at| scheduled.is_none_or(|scheduled| *at < scheduled))
+        else {
             return;
         };
         // Wait at least 1 ms, so that other tasks can run.
         let at = at.max(Timestamp(self.context.now().0 + 1));
-        if set.is_none_or(|set| at < set) {
+        if scheduled.is_none_or(|scheduled| at < scheduled) {
             self.role.tick_at.set(Some(at));
             self.context.wake_at(at, &self.weak_self);
         }

@@ -65,7 +65,7 @@ impl Partition {
     ) -> bool {
         let followers = self.role.followers.borrow();
         self.is_leader()
-            && self.ended.raised().is_none()
+            && self.closed.raised().is_none()
             && followers
                 .get(&from)
                 .is_some_and(|(current, current_stream)| {

@@ -9,10 +9,10 @@ use millrace_replication::Rejection;
 use millrace_replication::partition::{Acks, Admission, Expansion, Replica};
 use millrace_runtime::sleep;
 
-use crate::partition::{Partition, not_admitted};
+use crate::partition::{Partition, admission_error_message};
 
 /// Maximum time for which producers wait for a leadership to begin, which takes about one write.
-const BEGINNING: Duration = Duration::from_millis(500);
+const LEADERSHIP_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Partition {
     /// Returns whether this broker is the leader.
@@ -23,11 +23,11 @@ impl Partition {
     /// Returns whether the metadata names this broker as the leader, but the leadership has not
     /// begun because writes are still in flight.
     pub fn is_about_to_lead(&self) -> bool {
-        let is_lost = self.role.failed.get() || self.ended.raised().is_some();
-        self.role.named.get() && !self.is_leader() && !is_lost
+        let is_lost = self.role.failed.get() || self.closed.raised().is_some();
+        self.role.is_assigned_leader.get() && !self.is_leader() && !is_lost
     }
 
-    /// Waits until a pending leadership has begun or been abandoned, for at most [`BEGINNING`].
+    /// Waits until a pending leadership has begun or been abandoned, for at most [`LEADERSHIP_TIMEOUT`].
     /// A newly added companion also waits for its followers.
     pub async fn leadership(&self) {
         let started = async {
@@ -39,7 +39,7 @@ impl Partition {
                 changed.await;
             }
         };
-        or(started, sleep(BEGINNING)).await;
+        or(started, sleep(LEADERSHIP_TIMEOUT)).await;
         if self.is_new_companion() {
             Box::pin(self.followers_subscribed()).await;
         }
@@ -50,17 +50,17 @@ impl Partition {
         match self.is_leader() {
             true => Ok(()),
             false => {
-                let code = self.no_leader();
-                Err(Rejection::new(code, not_admitted(code)))
+                let code = self.not_leader_error();
+                Err(Rejection::new(code, admission_error_message(code)))
             }
         }
     }
 
     /// Returns the error code for a request that needs the leader, when this broker is not leading.
-    fn no_leader(&self) -> ErrorCode {
+    fn not_leader_error(&self) -> ErrorCode {
         // If the metadata still names this broker, no other replica was in sync when the log
         // failed.
-        match self.role.failed.get() && self.role.named.get() {
+        match self.role.failed.get() && self.role.is_assigned_leader.get() {
             true => ErrorCode::KafkaStorageError,
             false => ErrorCode::NotLeaderOrFollower,
         }
@@ -86,7 +86,7 @@ impl Partition {
     /// # Errors
     /// The error code for the producer.
     pub fn admit(&self, acks: Acks) -> Result<(), ErrorCode> {
-        if let Some(code) = self.ended.raised() {
+        if let Some(code) = self.closed.raised() {
             return Err(code);
         }
         let replica = self.role.replica.borrow();
@@ -94,7 +94,7 @@ impl Partition {
         match leader.map(|leader| leader.admit(acks)) {
             Some(Admission::Accept) => Ok(()),
             Some(Admission::NotEnoughReplicas) => Err(ErrorCode::NotEnoughReplicas),
-            Some(Admission::NotLeader) | None => Err(self.no_leader()),
+            Some(Admission::NotLeader) | None => Err(self.not_leader_error()),
         }
     }
 
@@ -176,12 +176,12 @@ impl Partition {
     pub(in crate::partition) fn has_lost_follower(&self, follower: BrokerId) -> bool {
         let replica = self.role.replica.borrow();
         let leader = replica.as_ref().and_then(Replica::as_leader);
-        leader.is_some_and(|it| it.has_lost(follower))
+        leader.is_some_and(|it| it.has_lost_session(follower))
     }
 
     /// Returns the followers that have caught up in this log, if it can propose them immediately.
     pub(in crate::partition) fn expansion(&self) -> Option<Expansion> {
-        if self.role.busy.get() || self.ended.raised().is_some() {
+        if self.role.busy.get() || self.closed.raised().is_some() {
             return None;
         }
         let replica = self.role.replica.borrow();

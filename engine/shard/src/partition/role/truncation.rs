@@ -20,7 +20,7 @@ const WARN_AFTER_POSTPONEMENTS: u32 = 10;
 
 /// The part of a log to remove.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Cut {
+pub(super) enum Truncation {
     /// Remove everything from this offset on.
     Truncate(Offset),
     /// Remove everything and continue at this offset.
@@ -28,7 +28,7 @@ pub(super) enum Cut {
 }
 
 impl Partition {
-    pub(super) fn cut(&self, cut: Cut) {
+    pub(super) fn start_truncation(&self, cut: Truncation) {
         let Some(partition) = self.weak_self.upgrade() else {
             return;
         };
@@ -43,9 +43,9 @@ impl Partition {
         spawn(Class::Foreground, task).detach();
     }
 
-    /// Sets aside the records that a cut removes and the leader may lack. Returns false if that
+    /// Sets aside the records that a truncation removes and the leader may lack. Returns false if that
     /// depends on a response that the leader has yet to give or to confirm.
-    async fn prepare_truncation(&self, cut: Cut) -> Result<bool, ChangeError> {
+    async fn prepare_truncation(&self, truncation: Truncation) -> Result<bool, ChangeError> {
         let is_unclean = self.role.unclean_epoch.get() > self.log.leader_epochs().latest();
         let settings = self.log.settings();
         let (start, committed) = (self.log.local_start(), self.committed_end());
@@ -54,11 +54,13 @@ impl Partition {
         // Such a replica is reset to copy records that the leader has.
         let is_reset_routinely = settings.cleanup_policy.compacts() || settings.tiers();
         let is_in_sync = self.role.in_sync.get();
-        match cut {
-            Cut::Truncate(to) | Cut::Reset(to) if is_unclean => self.set_aside(to, true).await?,
-            Cut::Truncate(to) if to < committed => self.set_aside(to, true).await?,
+        match truncation {
+            Truncation::Truncate(to) | Truncation::Reset(to) if is_unclean => {
+                self.set_aside(to, true).await?
+            }
+            Truncation::Truncate(to) if to < committed => self.set_aside(to, true).await?,
             // Either the log diverges from its first record on, or the reset is routine.
-            Cut::Reset(to) if to.max(start) < committed && is_comparable(to) => {
+            Truncation::Reset(to) if to.max(start) < committed && is_comparable(to) => {
                 match self.leader_has(to.max(start)).await {
                     None => return Ok(false),
                     // Its retention may have passed `to`, which the next subscription shows.
@@ -72,9 +74,9 @@ impl Partition {
             }
             // An in-sync follower's leader has stayed up or compared its log.
             _ if is_in_sync => {}
-            Cut::Reset(to)
+            Truncation::Reset(to)
                 if is_reset_routinely && self.leader_has(to.max(start)).await == Some(true) => {}
-            Cut::Truncate(to) | Cut::Reset(to) => self.set_aside(to, false).await?,
+            Truncation::Truncate(to) | Truncation::Reset(to) => self.set_aside(to, false).await?,
         }
         Ok(true)
     }
@@ -115,20 +117,22 @@ impl Partition {
     /// Returns false if the log is unchanged, and the leader must be asked again.
     async fn try_truncate(
         &self,
-        cut: Cut,
+        truncation: Truncation,
         snapshot: Option<&Snapshot>,
     ) -> Result<bool, ChangeError> {
-        if !self.prepare_truncation(cut).await? {
+        if !self.prepare_truncation(truncation).await? {
             return Ok(false);
         }
-        if let (Cut::Reset(_), Some(Snapshot::Tiered(start))) = (cut, snapshot) {
+        if let (Truncation::Reset(_), Some(Snapshot::Tiered(start))) = (truncation, snapshot) {
             self.set_aside_unstored(start.producers.offset()).await?;
         }
-        match (cut, snapshot.cloned()) {
-            (Cut::Truncate(to), _) => self.log.truncate(to).await,
-            (Cut::Reset(to), None) => self.log.reset(to).await,
-            (Cut::Reset(_), Some(Snapshot::Deleted(state))) => self.log.restore(state).await,
-            (Cut::Reset(_), Some(Snapshot::Tiered(start))) => self.log.restore_tiered(*start).await,
+        match (truncation, snapshot.cloned()) {
+            (Truncation::Truncate(to), _) => self.log.truncate(to).await,
+            (Truncation::Reset(to), None) => self.log.reset(to).await,
+            (Truncation::Reset(_), Some(Snapshot::Deleted(state))) => self.log.restore(state).await,
+            (Truncation::Reset(_), Some(Snapshot::Tiered(start))) => {
+                self.log.restore_tiered(*start).await
+            }
         }
         .map(|()| true)
     }
@@ -143,7 +147,7 @@ impl Partition {
             .stores()
             .first_unstored(self.id, offsets);
         let closed = async {
-            self.ended().await;
+            self.closed().await;
             Err(Latch::Failed("the partition is closed".into()).into())
         };
         let Some((from, error)) = or(closed, async { Ok::<_, ChangeError>(check.await) }).await?
@@ -192,10 +196,10 @@ impl Partition {
         Ok(())
     }
 
-    async fn truncate_until_done(&self, mut cut: Cut, snapshot: Option<&Snapshot>) {
+    async fn truncate_until_done(&self, mut truncation: Truncation, snapshot: Option<&Snapshot>) {
         loop {
-            let done = self.try_truncate(cut, snapshot).await;
-            match (done, cut) {
+            let done = self.try_truncate(truncation, snapshot).await;
+            match (done, truncation) {
                 (Ok(true), _) => break,
                 (Ok(false), _) => {
                     self.role.postponements.update(|it| it.saturating_add(1));
@@ -206,28 +210,30 @@ impl Partition {
                         );
                     }
                     sleep(TRUNCATION_RETRY_INTERVAL).await;
-                    return self.finish_truncation(Input::Cut(self.ends()));
+                    return self.finish_truncation(Input::Truncated(self.ends()));
                 }
                 // The common records are evicted. A reset to `to` would move the log start offset
                 // above them, so start as a new replica.
-                (Err(ChangeError::OutOfRange { .. }), Cut::Truncate(to))
+                (Err(ChangeError::OutOfRange { .. }), Truncation::Truncate(to))
                     if (self.log.log_start()..self.log.local_start()).contains(&to) =>
                 {
-                    cut = Cut::Reset(Offset::ZERO);
+                    truncation = Truncation::Reset(Offset::ZERO);
                 }
                 // Retention has already removed everything that this log had in common with the
                 // leader's.
-                (Err(ChangeError::OutOfRange { start, .. }), Cut::Truncate(to)) if to < start => {
-                    cut = Cut::Reset(to);
+                (Err(ChangeError::OutOfRange { start, .. }), Truncation::Truncate(to))
+                    if to < start =>
+                {
+                    truncation = Truncation::Reset(to);
                 }
                 // The leader sent an invalid offset. Ask it again after a pause.
-                (Err(ChangeError::OutOfRange { .. }), Cut::Reset(to)) => {
+                (Err(ChangeError::OutOfRange { .. }), Truncation::Reset(to)) => {
                     millrace_log::warn!(partition = self.name(), %to, "the leader sent an invalid log start offset");
                     sleep(TRUNCATION_RETRY_INTERVAL).await;
                     break;
                 }
                 (Err(error), _) => {
-                    if self.ended.raised().is_some() {
+                    if self.closed.raised().is_some() {
                         // The partition's files are being deleted anyway.
                         return;
                     }
@@ -257,7 +263,7 @@ impl Partition {
             Some(Snapshot::Tiered(_)) => {
                 Input::Restored(LogView::new(ends, self.log.leader_epochs()))
             }
-            Some(Snapshot::Deleted(_)) | None => Input::Cut(ends),
+            Some(Snapshot::Deleted(_)) | None => Input::Truncated(ends),
         });
     }
 
@@ -278,7 +284,7 @@ impl Partition {
             while let Err(error) = partition.set_log_start(to).await {
                 millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset");
                 let is_full = partition.log.latch_reason() == Some(Latch::Full);
-                if !is_full || partition.ended.raised().is_some() {
+                if !is_full || partition.closed.raised().is_some() {
                     break;
                 }
                 sleep(TRUNCATION_RETRY_INTERVAL).await;

@@ -51,7 +51,7 @@ async fn step(shard: &Rc<Shard>) -> bool {
         DirectoryPlan::Moving => true,
         DirectoryPlan::Next(DirectoryMove { log, target, .. }) => {
             let start = async move |owner: Rc<Shard>| {
-                if owner.move_status(log).is_none() && owner.metadata.is_held(log) {
+                if owner.move_status(log).is_none() && owner.metadata.has_replica(log) {
                     owner.start_move(log, DirectoryIndex(target));
                 }
             };

@@ -12,7 +12,7 @@ use crate::partition::{Admission, Directory, Partition};
 use crate::shard::Shard;
 
 /// A disk that makes no progress for this long is stalled.
-const STALL: Duration = Duration::from_millis(500);
+const STALL_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// Checks the directories at every tick. Never returns, because shutdown also waits for disks.
 pub(super) async fn watch(shard: Rc<Shard>) {
@@ -44,7 +44,9 @@ fn measure(shard: &Shard, directory: &Directory) {
         ));
     }
     let is_hung = directory.state().fault() == Some(DiskFault::Hung);
-    directory.is_stalled.set(is_hung || delay.stalled >= STALL);
+    directory
+        .is_stalled
+        .set(is_hung || delay.stalled >= STALL_THRESHOLD);
     if is_hung {
         shard.partitions.wake_waiters();
     }

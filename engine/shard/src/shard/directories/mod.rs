@@ -220,7 +220,7 @@ impl<'a> Directories<'a> {
 
     /// Schedules the removal of a partition's entry if this broker no longer holds it.
     pub(super) fn record_unassigned(self, log: LogId) {
-        if self.state().set.has_multiple() && !self.shard.metadata.is_held(log) {
+        if self.state().set.has_multiple() && !self.shard.metadata.has_replica(log) {
             self.state().unassigned.borrow_mut().insert(log.parent());
         }
     }
@@ -290,7 +290,7 @@ async fn remove_obsolete_entries(shard: Rc<Shard>) {
         let remove = |log| {
             if shard.partitions.is_in_use(log) {
                 shard.directories().record_unassigned(log);
-            } else if !shard.metadata.is_held(log) {
+            } else if !shard.metadata.has_replica(log) {
                 directories.set.remove(log);
                 has_removed = true;
             }

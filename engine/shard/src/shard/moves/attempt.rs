@@ -50,7 +50,7 @@ pub(super) struct Attempt<'a> {
     target: &'a Rc<Directory>,
     /// The partition and its companions, once they are open.
     partitions: Vec<Rc<Partition>>,
-    turn: Option<Permit>,
+    permit: Option<Permit>,
 }
 
 impl<'a> Attempt<'a> {
@@ -61,7 +61,7 @@ impl<'a> Attempt<'a> {
             log,
             target,
             partitions: Vec::new(),
-            turn: None,
+            permit: None,
         }
     }
 
@@ -93,7 +93,7 @@ impl<'a> Attempt<'a> {
             }
             Err(reason) => (Err(reason), Some(target)),
         };
-        if self.turn.take().is_some() {
+        if self.permit.take().is_some() {
             shard.moves.switching.set(None);
             shard.moves.switched.notify();
         }
@@ -221,16 +221,16 @@ impl<'a> Attempt<'a> {
     }
 
     async fn acquire_permit(&mut self) -> Result<(), Interruption> {
-        self.turn = None;
+        self.permit = None;
         let permit = self
-            .unless_interrupted(self.shard.moves.turn.acquire(1))
+            .unless_interrupted(self.shard.moves.copy_permit.acquire(1))
             .await?;
-        self.turn = Some(permit.map_err(failed)?);
+        self.permit = Some(permit.map_err(failed)?);
         Ok(())
     }
 
     async fn open(&self, log: LogId) -> Result<Rc<Partition>, Interruption> {
-        if !self.shard.metadata.is_held(log) {
+        if !self.shard.metadata.has_replica(log) {
             return Err(failed("the replica was removed"));
         }
         let opened = self.unless_interrupted(self.shard.replica(log)).await?;
@@ -250,7 +250,7 @@ impl<'a> Attempt<'a> {
         };
         let closed = async {
             match self.partitions.first() {
-                Some(partition) => partition.ended().await,
+                Some(partition) => partition.closed().await,
                 None => pending().await,
             };
             Err(failed("the replica was closed"))

@@ -36,7 +36,7 @@ pub(super) struct Moves {
     /// An entry without a failure has a task.
     statuses: RefCell<BTreeMap<LogId, MoveStatus>>,
     /// Lets one partition copy at a time.
-    turn: MemoryBudget,
+    copy_permit: MemoryBudget,
     /// The partition whose placement is being changed.
     switching: Cell<Option<LogId>>,
     switched: Notify,
@@ -49,7 +49,7 @@ impl Default for Moves {
     fn default() -> Self {
         Self {
             statuses: RefCell::default(),
-            turn: MemoryBudget::new(1, usize::MAX),
+            copy_permit: MemoryBudget::new(1, usize::MAX),
             switching: Cell::new(None),
             switched: Notify::default(),
             retargeted: Notify::default(),
@@ -113,7 +113,7 @@ impl Shard {
     /// Returns this shard's moves that are in progress or have failed.
     pub fn move_statuses(&self) -> BTreeMap<LogId, MoveStatus> {
         let mut statuses = self.moves.statuses.borrow_mut();
-        statuses.retain(|log, it| it.failure.is_none() || self.metadata.is_held(*log));
+        statuses.retain(|log, it| it.failure.is_none() || self.metadata.has_replica(*log));
         statuses.clone()
     }
 }
@@ -126,7 +126,7 @@ async fn run(shard: Rc<Shard>, log: LogId) {
         match result {
             _ if moves.target(log) != target => {}
             Err(Interruption::Retargeted) => {}
-            Err(Interruption::Failed(reason)) if shard.metadata.is_held(log) => {
+            Err(Interruption::Failed(reason)) if shard.metadata.has_replica(log) => {
                 let partition = partition_name(&shard.metadata.name(log.topic), log);
                 millrace_log::warn!(%partition, why = reason, "cannot move the replica to another directory");
                 return moves.update(log, |it| {

@@ -9,7 +9,7 @@ use millrace_runtime::{elapsed, now, sleep};
 
 use crate::shard::Shard;
 
-const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+const RATE_SETTING: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// A throttled move notices a new rate within this time.
 const MAX_WAIT: Duration = Duration::from_millis(250);
@@ -39,8 +39,19 @@ impl MoveThrottle {
 
 /// Waits until `bytes` may be copied.
 pub(super) async fn admit(shard: &Rc<Shard>, bytes: u64) {
-    let configured = || shard.config().settings_of_kafka.get(RATE)?.parse().ok();
-    while let Some(rate) = shard.metadata.broker_setting(RATE).or_else(configured) {
+    let configured = || {
+        shard
+            .config()
+            .settings_of_kafka
+            .get(RATE_SETTING)?
+            .parse()
+            .ok()
+    };
+    while let Some(rate) = shard
+        .metadata
+        .broker_setting(RATE_SETTING)
+        .or_else(configured)
+    {
         let query = async move |first: Rc<Shard>| first.moves.throttle.admit(bytes, rate);
         match shard.on(ShardId(0), query).await {
             Ok(Err(wait)) => sleep(wait).await,

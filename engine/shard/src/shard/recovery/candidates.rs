@@ -48,7 +48,7 @@ const MAX_CATCHING_UP: usize = 16;
 /// The unverified replicas of a shard, by partition.
 #[derive(Default)]
 pub(in crate::shard) struct Candidates {
-    unverified: RefCell<BTreeMap<LogId, Unverified>>,
+    unverified: RefCell<BTreeMap<LogId, UnverifiedReplica>>,
     elected: RefCell<BTreeMap<LogId, Rc<Election>>>,
     catching_up: RefCell<BTreeSet<LogId>>,
     /// Describes the committed records that leaders have begun without.
@@ -59,7 +59,7 @@ pub(in crate::shard) struct Candidates {
 
 /// What an unverified replica remembers across leader epochs.
 #[derive(Default)]
-struct Unverified {
+struct UnverifiedReplica {
     /// The broker that was last seen with a better log.
     better: Option<BrokerId>,
     /// The number of handovers to each broker.
@@ -96,8 +96,10 @@ impl Candidates {
             it.replicas.len() > 1 && it.replicas.contains(&shard.broker()) && shard.owns(*log)
         });
         if !is_planted(Planted::LogsNotCompared) {
-            this.unverified
-                .replace(logs.map(|(log, _)| (log, Unverified::default())).collect());
+            this.unverified.replace(
+                logs.map(|(log, _)| (log, UnverifiedReplica::default()))
+                    .collect(),
+            );
         }
         if !this.unverified.borrow().is_empty() && !this.is_running.replace(true) {
             shard.spawn(run(Rc::clone(shard)));
@@ -172,7 +174,7 @@ impl Candidates {
         due
     }
 
-    fn with<T>(&self, log: LogId, action: impl FnOnce(&mut Unverified) -> T) -> Option<T> {
+    fn with<T>(&self, log: LogId, action: impl FnOnce(&mut UnverifiedReplica) -> T) -> Option<T> {
         self.unverified.borrow_mut().get_mut(&log).map(action)
     }
 }
@@ -184,7 +186,7 @@ async fn run(shard: Rc<Shard>) {
         let changed = this.changed.notified();
         this.elected
             .borrow_mut()
-            .retain(|log, _| shard.metadata.is_held(*log));
+            .retain(|log, _| shard.metadata.has_replica(*log));
         if this.elected.borrow().is_empty() {
             changed.await;
             pause = MIN_PAUSE;
@@ -345,8 +347,9 @@ fn decide(
             match catch_up::run(shard, &plan, &state).await {
                 Outcome::CompareAgain => {}
                 Outcome::HandedOver => {
-                    let count =
-                        |it: &mut Unverified| *it.handovers.entry(plan.broker).or_default() += 1;
+                    let count = |it: &mut UnverifiedReplica| {
+                        *it.handovers.entry(plan.broker).or_default() += 1
+                    };
                     shard.candidates.with(log, count);
                 }
                 Outcome::Unusable => election.excluded.borrow_mut().push(plan.broker),

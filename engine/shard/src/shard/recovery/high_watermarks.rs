@@ -99,7 +99,7 @@ pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
     if let Some(entries) = directory.high_watermarks.borrow_mut().as_mut() {
         let len = entries.len();
         // If an unexplained log is assigned again, its entry shows which records were committed.
-        let is_removed = |log| !shard.metadata.is_held(log) && shard.removed_at(log).is_some();
+        let is_removed = |log| !shard.metadata.has_replica(log) && shard.removed_at(log).is_some();
         entries.retain(|log, offset| *offset > Offset::ZERO && !is_removed(*log));
         changed.set(changed.get() || entries.len() < len);
     }

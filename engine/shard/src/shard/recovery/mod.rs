@@ -36,7 +36,7 @@ pub fn waiting_leaders(shard: &Shard) -> Vec<(LogId, Timestamp, String)> {
 /// Describes the records that the shard keeps without serving them, or that its leaders have lost.
 pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
     let unknown = shard.deleted_logs.unexplained().into_iter();
-    let unknown = unknown.filter(|log| !shard.metadata.is_held(*log));
+    let unknown = unknown.filter(|log| !shard.metadata.has_replica(*log));
     let mut entries: Vec<_> = unknown
         .map(|log| {
             (

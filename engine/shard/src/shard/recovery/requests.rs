@@ -79,7 +79,9 @@ fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
             .directories()
             .of(log)
             .is_some_and(|it| !it.is_online() || it.is_stalled.get());
-        return match is_offline || shard.partitions.has_failed(log) || !shard.metadata.is_held(log)
+        return match is_offline
+            || shard.partitions.has_failed(log)
+            || !shard.metadata.has_replica(log)
         {
             true => LogState::Offline,
             false => LogState::Opening,

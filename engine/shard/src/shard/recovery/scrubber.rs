@@ -42,7 +42,7 @@ pub(in crate::shard) struct Scrubber {
 
 /// Returns the progress of all shards. With `start`, they first start over.
 pub(super) async fn progress(shard: &Rc<Shard>, start: bool) -> Result<ScrubProgress, Rejection> {
-    let of_shard = async move |shard: Rc<Shard>| {
+    let shard_progress = async move |shard: Rc<Shard>| {
         let scrubber = &shard.scrubber;
         if start {
             scrubber.is_requested.set(true);
@@ -54,7 +54,7 @@ pub(super) async fn progress(shard: &Rc<Shard>, start: bool) -> Result<ScrubProg
         }
     };
     let mut total = ScrubProgress::default();
-    for progress in shard.on_all(of_shard).await {
+    for progress in shard.on_all(shard_progress).await {
         let progress = progress?;
         total.is_running |= progress.is_running;
         total.logs += progress.logs;
@@ -124,7 +124,7 @@ impl Pass<'_> {
                 Ok(on_disk) => logs.extend(
                     on_disk
                         .into_iter()
-                        .filter(|it| shard.owns(*it) && shard.metadata.is_held(*it)),
+                        .filter(|it| shard.owns(*it) && shard.metadata.has_replica(*it)),
                 ),
                 Err(error) => {
                     millrace_log::error!(%error, "the scrubber cannot list the logs");
@@ -145,12 +145,12 @@ impl Pass<'_> {
     async fn scrub(&self, log: LogId) {
         let shard = self.shard;
         let was_open = shard.partitions.is_in_use(log);
-        if !shard.metadata.is_held(log) {
+        if !shard.metadata.has_replica(log) {
             return;
         }
         // The error is already logged.
         let Ok(partition) = shard.replica(log).await else {
-            return self.count(|it| it.damaged += u64::from(shard.metadata.is_held(log)));
+            return self.count(|it| it.damaged += u64::from(shard.metadata.has_replica(log)));
         };
         let (mut next, end) = (Offset::ZERO, partition.log().written_end());
         let (mut failed_at, mut is_stuck) = (None, false);
@@ -215,7 +215,7 @@ impl Pass<'_> {
         let pause = sleep(Duration::from_secs_f64(bytes.max(READ_LEN) as f64 / rate));
         let changed = or(shard.scrubber.requested.notified(), shard.config.changed());
         let ended = async {
-            partition.ended().await;
+            partition.closed().await;
         };
         if self.should_continue() {
             or(pause, or(changed, ended)).await;

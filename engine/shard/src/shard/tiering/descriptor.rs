@@ -99,7 +99,7 @@ impl Tiering<'_> {
         );
         let topic = match cluster.topic(id) {
             Some(topic) => TopicRecord::describe_existing(topic, defaults),
-            None => TopicRecord::of_deleted(cluster.deleted_topic(id)?, defaults),
+            None => TopicRecord::describe_deleted(cluster.deleted_topic(id)?, defaults),
         };
         let revision = Revision {
             generation,
@@ -152,7 +152,7 @@ impl TopicRecord {
     }
 
     /// Describes a deleted topic.
-    pub fn of_deleted(topic: &DeletedTopic, defaults: SettingValues) -> Self {
+    pub fn describe_deleted(topic: &DeletedTopic, defaults: SettingValues) -> Self {
         Self {
             name: topic.name.clone(),
             partitions: topic.partitions,

@@ -155,7 +155,7 @@ async fn reconcile(
     }
     loop {
         let closed = async {
-            partition.ended().await;
+            partition.closed().await;
             Err("the replica was closed".into())
         };
         let bucket = or(closed, claim(shard, &partition, epoch)).await?;

@@ -87,7 +87,7 @@ impl Tiering<'_> {
     /// Returns this cluster's identity in a store that it owns.
     pub fn owner_in(self, store: &StoreRecord) -> Result<Owner, StoreError> {
         Ok(Owner {
-            founding: self.founding_id()?.to_bytes(),
+            founding_id: self.founding_id()?.to_bytes(),
             generation: store.generation,
         })
     }

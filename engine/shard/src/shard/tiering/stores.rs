@@ -13,7 +13,7 @@ const COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
 const FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
 
 /// The interval at which a task that waits for a quota checks whether the rate has changed.
-const QUOTA_CHECK: Duration = Duration::from_secs(1);
+const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The object stores of a shard.
 pub struct Stores {
@@ -127,7 +127,7 @@ impl Tiering<'_> {
             let Some(wait) = debt().wait(now(), rate, turn) else {
                 return;
             };
-            sleep(wait.min(QUOTA_CHECK)).await;
+            sleep(wait.min(QUOTA_CHECK_INTERVAL)).await;
             match self.store_rate(setting) {
                 Some(current) => rate = current,
                 None => return debt().clear(),
@@ -160,7 +160,7 @@ struct Debt {
     /// Both totals are in billionths of a byte, so that no interval is rounded away.
     charged: u128,
     paid: u128,
-    updated: Option<Instant>,
+    updated_at: Option<Instant>,
 }
 
 impl Debt {
@@ -183,8 +183,8 @@ impl Debt {
     }
 
     fn pay(&mut self, now: Instant, rate: u64) {
-        let elapsed = now.saturating_duration_since(self.updated.unwrap_or(now));
-        self.updated = self.updated.max(Some(now));
+        let elapsed = now.saturating_duration_since(self.updated_at.unwrap_or(now));
+        self.updated_at = self.updated_at.max(Some(now));
         self.paid = self
             .charged
             .min(self.paid + elapsed.as_nanos() * u128::from(rate));

@@ -23,12 +23,12 @@ impl GroupConsumer {
     /// Returns the next offset to be read in a partition, or `None` if it is not assigned.
     #[must_use]
     pub fn position(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
-        let is_it = |assigned: &GroupPartition| {
+        let is_requested = |assigned: &GroupPartition| {
             &*assigned.topic == topic && assigned.log.partition == partition
         };
         let mut positions = self.positions();
         positions
-            .find(|(assigned, _)| is_it(assigned))
+            .find(|(assigned, _)| is_requested(assigned))
             .map(|(_, position)| position)
     }
 

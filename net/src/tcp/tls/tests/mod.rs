@@ -13,7 +13,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
 use bytes::{Bytes, BytesMut};
-use millrace_testkit::allocator::{Counting, allocated_bytes, live_bytes};
+use millrace_testkit::allocator::{CountingAllocator, allocated_bytes, live_bytes};
 use rustls::crypto::ring::ALL_CIPHER_SUITES;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConnection, SupportedProtocolVersion};
@@ -25,7 +25,7 @@ use crate::tls::tests::handshakes::{client, load, load_with_suite};
 use crate::tls::{TcpIdentity, TlsOptions};
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const MIB: usize = 1 << 20;
 
@@ -79,7 +79,7 @@ impl Pair {
     fn establish(mut self) -> Self {
         for _ in 0..2 {
             self.request(&[]);
-            self.client_reads(&mut Vec::new());
+            self.read_at_client(&mut Vec::new());
         }
         assert!(!self.client.is_handshaking());
         self
@@ -100,7 +100,7 @@ impl Pair {
         let before = allocated_bytes();
         while let Some(read) = self
             .server
-            .read(&self.socket, [ReadBuffer { of: buffer, len }])
+            .read(&self.socket, [ReadBuffer { bytes: buffer, len }])
             .unwrap()
         {
             assert!(read > 0);
@@ -116,7 +116,13 @@ impl Pair {
         // Like a Kafka connection, stop at the first short read.
         while self
             .server
-            .read(&self.socket, [ReadBuffer { of: &mut read, len }])
+            .read(
+                &self.socket,
+                [ReadBuffer {
+                    bytes: &mut read,
+                    len,
+                }],
+            )
             .unwrap()
             == Some(len)
         {}
@@ -137,13 +143,13 @@ impl Pair {
             self.allocated += allocated_bytes() - before;
             assert!(progress > 0, "a client that reads must not look stalled");
             written += progress;
-            self.client_reads(&mut read);
+            self.read_at_client(&mut read);
         }
         assert_eq!(written, plain.len());
         assert!(read == *plain);
     }
 
-    fn client_reads(&mut self, plain: &mut Vec<u8>) {
+    fn read_at_client(&mut self, plain: &mut Vec<u8>) {
         while self.client.read_tls(&mut self.wire).is_ok() {
             self.client.process_new_packets().unwrap();
             self.client.reader().read_to_end(plain).unwrap_err();

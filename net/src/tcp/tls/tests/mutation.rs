@@ -98,7 +98,7 @@ fn a_mutated_handshake_yields_no_plaintext() {
     for_each_seed(|mut pair, rng| {
         if rng.bool() {
             pair.request(&[]);
-            pair.client_reads(&mut Vec::new());
+            pair.read_at_client(&mut Vec::new());
         }
         let mut bytes = pair.encrypt(&[]);
         (0..rng.u8(1..4)).for_each(|_| mutate(&mut bytes, rng));

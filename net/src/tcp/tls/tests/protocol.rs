@@ -47,7 +47,7 @@ impl Pair {
             let (buffer, len) = (&mut plain, 5_000);
             match self
                 .server
-                .read(&self.socket, [ReadBuffer { of: buffer, len }])
+                .read(&self.socket, [ReadBuffer { bytes: buffer, len }])
             {
                 Ok(Some(1..)) => {}
                 last => return (plain, last),
@@ -115,7 +115,7 @@ fn every_suite_survives_fragmentation_and_key_updates() {
             for part in pair.encrypt(&[]).chunks(rng.usize(1..9)) {
                 pair.assert_accepts(part, &[]);
             }
-            pair.client_reads(&mut Vec::new());
+            pair.read_at_client(&mut Vec::new());
         }
         for len in [1, 100, RECORD_LEN - 1, RECORD_LEN, RECORD_LEN + 1, 99_999].repeat(4) {
             if pair.is_tls13() && rng.bool() {
@@ -250,7 +250,7 @@ fn padding_is_removed_and_ends_a_read_early() {
     pair.wire.write_all(&records).unwrap();
     let (buffer, len) = (&mut BytesMut::with_capacity(100), 100);
     pair.server
-        .read(&pair.socket, [ReadBuffer { of: buffer, len }])
+        .read(&pair.socket, [ReadBuffer { bytes: buffer, len }])
         .unwrap();
     assert_eq!(*buffer, "a\0a\0a\0");
     pair.assert_accepts(&[], b"a\0a\0a\0");
@@ -301,7 +301,7 @@ fn a_blocked_response_survives_key_updates_and_thread_changes() {
         std::thread::scope(|scope| drop(scope.spawn(write)));
         pair.client.refresh_traffic_keys().unwrap();
         pair.request(b"a");
-        pair.client_reads(&mut read);
+        pair.read_at_client(&mut read);
     }
     assert!(read == plain);
 }
@@ -341,7 +341,7 @@ fn the_sequence_number_does_not_wrap() {
 fn explicit_nonces_continue_from_the_finished_record() {
     let mut pair = Pair::start(&load(&TlsOptions::default()).unwrap(), &TLS12, MIB);
     pair.request(&[]);
-    pair.client_reads(&mut Vec::new());
+    pair.read_at_client(&mut Vec::new());
     pair.request(&[]);
     pair.write(3 * RECORD_LEN).unwrap();
     let (mut sent, mut nonces) = (Vec::new(), Vec::new());
@@ -365,7 +365,7 @@ fn records_may_arrive_with_finished_after_a_fragmented_hello() {
         for part in hello.chunks(100) {
             pair.assert_accepts(part, &[]);
         }
-        pair.client_reads(&mut Vec::new());
+        pair.read_at_client(&mut Vec::new());
         let mut records = pair.encrypt(b"a");
         pair.client.refresh_traffic_keys().unwrap();
         records.extend(pair.encrypt(b"b"));
@@ -396,7 +396,7 @@ fn a_handshake_is_limited_in_records_and_buffered_bytes() {
     let mut pair = start();
     pair.server.phase = Phase::Handshake(Box::new(handshake::Handshake::new(config).unwrap()));
     pair.request(&[]);
-    pair.client_reads(&mut Vec::new());
+    pair.read_at_client(&mut Vec::new());
     let suite = pair.client.negotiated_cipher_suite().unwrap();
     let tls13 = suite.tls13().unwrap();
     let expander = tls13

@@ -43,7 +43,10 @@ fn a_blocked_handshake_and_buffered_records_wake_the_reader() {
         let buffer = &mut BytesMut::with_capacity(4);
         assert_eq!(
             server
-                .try_read([ReadBuffer { of: buffer, len: 1 }])
+                .try_read([ReadBuffer {
+                    bytes: buffer,
+                    len: 1
+                }])
                 .unwrap(),
             None
         );
@@ -52,7 +55,10 @@ fn a_blocked_handshake_and_buffered_records_wake_the_reader() {
             server.readable().await;
             assert_ne!(
                 server
-                    .try_read([ReadBuffer { of: buffer, len: 1 }])
+                    .try_read([ReadBuffer {
+                        bytes: buffer,
+                        len: 1
+                    }])
                     .unwrap(),
                 Some(0)
             );

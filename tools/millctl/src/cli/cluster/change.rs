@@ -58,10 +58,10 @@ pub(super) async fn decommission(
     let broker = BrokerId(options.id);
     let result = client.cordon_broker(broker, true).await;
     result.map_err(|error| failure(&error))?;
-    let until = Instant::now() + Duration::from_secs(options.timeout);
+    let deadline = Instant::now() + Duration::from_secs(options.timeout);
     let mut remaining = replica_count(client, broker).await?;
     while remaining > 0 && !options.no_wait {
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             let message = format!(
                 "broker {broker} still holds {remaining} partitions; their reassignment continues"
             );
@@ -70,11 +70,11 @@ pub(super) async fn decommission(
         tokio::time::sleep(CHECK_INTERVAL).await;
         remaining = replica_count(client, broker).await?;
     }
-    let emptied = DrainStatus {
+    let status = DrainStatus {
         broker: broker.0,
         replicas: remaining,
     };
-    output.result(&emptied, |e| match e.replicas {
+    output.result(&status, |e| match e.replicas {
         0 => format!(
             "broker {} holds no partitions: it can be stopped and unregistered",
             e.broker
@@ -97,7 +97,7 @@ async fn replica_count(client: &Client, broker: BrokerId) -> Result<u32, Failure
 }
 
 #[derive(Serialize)]
-struct Changed {
+struct BrokerChange {
     broker: u32,
 }
 
@@ -106,9 +106,9 @@ pub(super) async fn recommission(
     broker: BrokerId,
     output: &Output,
 ) -> Result<(), Failure> {
-    let done = client.cordon_broker(broker, false).await;
-    done.map_err(|error| failure(&error))?;
-    output.result(&Changed { broker: broker.0 }, |c| {
+    let result = client.cordon_broker(broker, false).await;
+    result.map_err(|error| failure(&error))?;
+    output.result(&BrokerChange { broker: broker.0 }, |c| {
         format!("broker {} can be assigned replicas again", c.broker)
     })
 }
@@ -118,15 +118,15 @@ pub(super) async fn unregister(
     broker: BrokerId,
     output: &Output,
 ) -> Result<(), Failure> {
-    let done = client.unregister_broker(broker).await;
-    done.map_err(|error| failure(&error))?;
-    output.result(&Changed { broker: broker.0 }, |c| {
+    let result = client.unregister_broker(broker).await;
+    result.map_err(|error| failure(&error))?;
+    output.result(&BrokerChange { broker: broker.0 }, |c| {
         format!("broker {} is unregistered", c.broker)
     })
 }
 
 #[derive(Serialize)]
-struct Reassigned {
+struct ReassignmentResult {
     topic: String,
     partition: u32,
     replicas: Vec<u32>,
@@ -149,7 +149,7 @@ pub(super) async fn reassign(
     {
         note(&format!("warning: the topic may not be pinned: {error}"));
     }
-    let reassigned = Reassigned {
+    let reassigned = ReassignmentResult {
         topic: options.topic,
         partition: options.partition,
         replicas: options.replicas,
@@ -166,7 +166,7 @@ pub(super) async fn reassign(
 }
 
 #[derive(Serialize)]
-struct Elected {
+struct ElectionResult {
     topic: String,
 }
 
@@ -179,9 +179,9 @@ pub(super) async fn elect_preferred(
     let logs: Result<Vec<_>, _> = (0..metadata.partitions())
         .map(|partition| log_of(&metadata, partition))
         .collect();
-    let done = client.elect_preferred(logs?).await;
-    done.map_err(|error| failure(&error))?;
-    output.result(&Elected { topic }, |e| {
+    let result = client.elect_preferred(logs?).await;
+    result.map_err(|error| failure(&error))?;
+    output.result(&ElectionResult { topic }, |e| {
         format!(
             "the partitions of {} are led by their preferred leaders",
             e.topic

@@ -12,7 +12,7 @@ use serde::Serialize;
 const MAX_CHECKS: usize = 6;
 
 /// Delay between checks. A broker learns of a change within one quorum heartbeat.
-const PAUSE: Duration = Duration::from_millis(200);
+const CHECK_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Serialize)]
 pub(super) struct CopySummary {
@@ -29,7 +29,7 @@ pub(super) async fn fetch_states(client: &Client) -> Vec<MetadataCopy> {
     let mut copies = Vec::new();
     for check in 0..MAX_CHECKS {
         if check > 0 {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(CHECK_DELAY).await;
         }
         copies = client.compare_metadata().await.unwrap_or_default();
         if lagging(&copies).is_empty() {
@@ -116,10 +116,10 @@ fn different_cluster_message(
         "broker {id} has this cluster's id but belongs to another cluster, which was created \
          separately from broker {local_id}. The clusters stay isolated, and no data is lost"
     );
-    let is_sure = local.has_leader && other.has_leader;
+    let both_have_leaders = local.has_leader && other.has_leader;
     let (to_keep, to_remove) = match (local.topics, other.topics) {
-        (0, 1..) if is_sure => (id, local_id),
-        (_, 0) if is_sure => (local_id, id),
+        (0, 1..) if both_have_leaders => (id, local_id),
+        (_, 0) if both_have_leaders => (local_id, id),
         _ => {
             return format!(
                 "{message}. Decide which cluster to keep. Then stop the brokers of the other one, \

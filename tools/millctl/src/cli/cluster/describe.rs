@@ -9,7 +9,7 @@ use super::super::exit::Failure;
 use super::super::output::{Output, table};
 
 #[derive(Serialize)]
-struct Described {
+struct ClusterSummary {
     cluster_id: String,
     controller: Option<u32>,
     term: u64,
@@ -68,13 +68,13 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
     output.result(&summarize(cluster), text)
 }
 
-fn summarize(cluster: ClusterDescription) -> Described {
+fn summarize(cluster: ClusterDescription) -> ClusterSummary {
     let members = cluster.quorum.iter().map(|member| Member {
         id: member.broker.0,
         votes: member.votes,
         lag: member.lag,
     });
-    Described {
+    ClusterSummary {
         cluster_id: cluster.cluster_id,
         controller: cluster.controller.map(|id| id.0),
         term: cluster.term,
@@ -89,7 +89,7 @@ fn broker(status: BrokerStanding) -> Broker {
     let address = status.info.address;
     Broker {
         id: status.info.id.0,
-        state: mode(status.mode),
+        state: state_name(status.mode),
         cordoned: status.cordoned,
         address: address.map(|(host, port)| format!("{host}:{port}")),
         rack: status.info.rack,
@@ -101,7 +101,7 @@ fn broker(status: BrokerStanding) -> Broker {
 }
 
 /// Returns the display name of a broker's state.
-fn mode(mode: BrokerMode) -> &'static str {
+fn state_name(mode: BrokerMode) -> &'static str {
     match mode {
         BrokerMode::Fenced => "fenced",
         BrokerMode::Active => "active",
@@ -109,7 +109,7 @@ fn mode(mode: BrokerMode) -> &'static str {
     }
 }
 
-fn text(d: &Described) -> String {
+fn text(d: &ClusterSummary) -> String {
     let none = || "none".to_owned();
     let heading = [
         "BROKER", "STATE", "ADDRESS", "RACK", "CORES", "LEADS", "HOLDS",

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::super::exit::{Exit, Failure};
 use super::super::output::Output;
 use crate::cluster::local::LocalCluster;
-use crate::cluster::process::{running, terminate, wait_for_exit};
+use crate::cluster::process::{running_pid, terminate, wait_for_exit};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Down {
@@ -19,7 +19,7 @@ pub(in crate::cli) struct Down {
 
 /// A broker that was stopped.
 #[derive(Serialize)]
-struct Stopped {
+struct StoppedBroker {
     id: u32,
     pid: u32,
 }
@@ -33,9 +33,9 @@ pub(super) async fn run(down: &Down, output: &Output) -> Result<(), Failure> {
     let other = |error: std::io::Error| Failure::new(Exit::Other, error.to_string());
     let mut stopped = Vec::new();
     for node in cluster.nodes() {
-        if let Some(pid) = running(&cluster, node.id) {
+        if let Some(pid) = running_pid(&cluster, node.id) {
             terminate(pid).map_err(other)?;
-            stopped.push(Stopped { id: node.id, pid });
+            stopped.push(StoppedBroker { id: node.id, pid });
         }
     }
     for broker in &stopped {

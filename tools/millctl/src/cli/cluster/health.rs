@@ -42,9 +42,9 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
     // A failover is to be reported, not awaited.
     let client = &client.with_retry_timeout(Duration::ZERO);
     let metadata = copies::fetch_states(client).await;
-    let (facts, transactions) =
+    let (cluster_snapshot, transactions) =
         tokio::join!(snapshot(client, &cluster), transactions(client, &cluster));
-    let mut findings = facts.findings();
+    let mut findings = cluster_snapshot.findings();
     findings.extend(transactions);
     let unhealthy = [Level::Failure, Level::Degraded];
     let (causes, others) =
@@ -174,10 +174,10 @@ fn partitions(listed: &[TroubledPartition], counts: PartitionCounts) -> Vec<Stri
         .max(counts.under_replicated);
     let unlisted = (total as usize).saturating_sub(listed.len());
     let unlisted = (unlisted > 0).then(|| format!("and {unlisted} more partitions"));
-    listed.iter().map(format_warning).chain(unlisted).collect()
+    listed.iter().map(format_problem).chain(unlisted).collect()
 }
 
-fn format_warning(partition: &TroubledPartition) -> String {
+fn format_problem(partition: &TroubledPartition) -> String {
     let ids = |brokers: &[BrokerId]| {
         let ids: Vec<u32> = brokers.iter().map(|id| id.0).collect();
         format_ids(&ids)

@@ -16,7 +16,7 @@ use super::super::exit::{Exit, Failure};
 use super::super::output::{Output, note, table};
 use crate::broker::Ready;
 use crate::cluster::local::{LocalCluster, MAX_NODES, Node, Ports};
-use crate::cluster::process::{NodeProcess, find_installed, running};
+use crate::cluster::process::{NodeProcess, find_installed, running_pid};
 
 /// A shell script in the cluster's directory that exports the brokers' addresses.
 const ENVIRONMENT: &str = "env";
@@ -87,7 +87,7 @@ pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
     let mut nodes = Nodes(Vec::new());
     let mut brokers = Vec::new();
     for node in cluster.nodes() {
-        match running(&cluster, node.id) {
+        match running_pid(&cluster, node.id) {
             Some(pid) => brokers.push(Broker::running(node, pid)),
             None => nodes
                 .0
@@ -112,7 +112,7 @@ pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
     std::fs::write(&environment, variables(&brokers)).map_err(other_failure)?;
     output.result(&brokers, |brokers| text(brokers, &environment))?;
     if up.detach {
-        nodes.leave();
+        nodes.detach();
         return Ok(());
     }
     note(&format!(
@@ -171,7 +171,7 @@ fn text(brokers: &[Broker], environment: &Path) -> String {
 }
 
 /// Waits until a broker has joined its cluster and is ready.
-async fn joined(id: u32, http: SocketAddr) -> io::Result<()> {
+async fn wait_until_joined(id: u32, http: SocketAddr) -> io::Result<()> {
     let joined = async {
         loop {
             match is_ready(http).await {
@@ -218,7 +218,7 @@ impl Nodes {
         for node in &mut self.0 {
             let Ready { quic, kafka, http } = node.ready().await?;
             if let Some(http) = http {
-                joined(node.id, http).await?;
+                wait_until_joined(node.id, http).await?;
             }
             brokers.push(Broker {
                 id: node.id,
@@ -235,7 +235,7 @@ impl Nodes {
     /// keep running.
     async fn watch(&mut self, signals: &mut StopSignals) {
         while !self.0.is_empty() {
-            self.0.retain_mut(|node| match node.ended() {
+            self.0.retain_mut(|node| match node.exit_status() {
                 Ok(None) => true,
                 Ok(Some(status)) => {
                     note(&format!("broker {} exited with {status}", node.id));
@@ -263,14 +263,14 @@ impl Nodes {
         }
         let mut outcome = Ok(());
         for node in &mut self.0 {
-            let stopped = node.stopped().await;
+            let stopped = node.wait_until_stopped().await;
             outcome = outcome.and(stopped);
         }
         outcome
     }
 
     /// Releases the brokers without stopping them.
-    fn leave(&mut self) {
+    fn detach(&mut self) {
         self.0.clear();
     }
 }

@@ -77,14 +77,14 @@ fn text(voters: &Voters) -> String {
 }
 
 #[derive(Serialize)]
-struct Changed {
+struct VoterUpdate {
     broker: u32,
     votes: bool,
 }
 
 pub(super) async fn add(client: &Client, broker: BrokerId, output: &Output) -> Result<(), Failure> {
-    let done = client.add_voter(broker).await;
-    done.map_err(|error| failure(&error))?;
+    let result = client.add_voter(broker).await;
+    result.map_err(|error| failure(&error))?;
     print_result(broker, true, output)
 }
 
@@ -93,13 +93,13 @@ pub(super) async fn remove(
     broker: BrokerId,
     output: &Output,
 ) -> Result<(), Failure> {
-    let done = client.remove_voter(broker).await;
-    done.map_err(|error| failure(&error))?;
+    let result = client.remove_voter(broker).await;
+    result.map_err(|error| failure(&error))?;
     print_result(broker, false, output)
 }
 
 fn print_result(broker: BrokerId, votes: bool, output: &Output) -> Result<(), Failure> {
-    let changed = Changed {
+    let changed = VoterUpdate {
         broker: broker.0,
         votes,
     };

@@ -8,7 +8,7 @@ use millrace_wire::{DescribedGroup, DescribedMember, TopicPartitions};
 use serde::Serialize;
 
 use super::offsets::{self, TopicPartition};
-use super::{headed, number_or_dash, or_dash};
+use super::{number_or_dash, or_dash, table_with_headings};
 use crate::cli::connect::failure;
 use crate::cli::exit::Failure;
 use crate::cli::output::Output;
@@ -30,7 +30,7 @@ pub(in crate::cli) struct Describe {
 
 /// The full description. JSON output always includes all of it.
 #[derive(Serialize)]
-struct Described {
+struct GroupReport {
     group: String,
     state: String,
     r#type: String,
@@ -50,12 +50,12 @@ struct Member {
     client_id: String,
     host: String,
     epoch: Option<i32>,
-    current: Vec<Assigned>,
-    target: Vec<Assigned>,
+    current: Vec<TopicAssignment>,
+    target: Vec<TopicAssignment>,
 }
 
 #[derive(Serialize)]
-struct Assigned {
+struct TopicAssignment {
     topic: String,
     partitions: Vec<u32>,
 }
@@ -83,7 +83,7 @@ pub(super) async fn run(
         true => share_rows(client, &group.group).await?,
         false => rows(client, &group).await?,
     };
-    let described = Described::new(group, offsets);
+    let described = GroupReport::new(group, offsets);
     let should_show_all = !(describe.members || describe.offsets || describe.state);
     output.result(&described, |described| {
         let mut parts = Vec::new();
@@ -103,8 +103,9 @@ pub(super) async fn run(
 /// Returns a row for each partition that has a committed offset or is assigned.
 async fn rows(client: &Client, group: &DescribedGroup) -> Result<Vec<Row>, Failure> {
     let committed = offsets::committed(client, &group.group).await?;
-    let readers = owners(&group.members);
-    let partitions: BTreeSet<&TopicPartition> = committed.keys().chain(readers.keys()).collect();
+    let partition_owners = owners(&group.members);
+    let partitions: BTreeSet<&TopicPartition> =
+        committed.keys().chain(partition_owners.keys()).collect();
     let topics =
         offsets::topics(client, partitions.iter().map(|(topic, _)| topic.as_str())).await?;
     let mut rows = Vec::with_capacity(partitions.len());
@@ -113,16 +114,16 @@ async fn rows(client: &Client, group: &DescribedGroup) -> Result<Vec<Row>, Failu
         let committed = committed.get(partition).map(|offset| offset.0);
         let high_watermark = bounds.map(|bounds| bounds.high_watermark.0);
         let lag = high_watermark.zip(committed);
-        let reader = readers.get(partition);
+        let owner = partition_owners.get(partition);
         rows.push(Row {
             topic: partition.0.clone(),
             partition: partition.1,
             committed,
             high_watermark,
             lag: lag.map(|(end, committed)| end.saturating_sub(committed)),
-            member: reader.map(|reader| reader.member.clone()),
-            host: reader.map(|reader| reader.host.clone()),
-            client_id: reader.map(|reader| reader.client_id.clone()),
+            member: owner.map(|owner| owner.member.clone()),
+            host: owner.map(|owner| owner.host.clone()),
+            client_id: owner.map(|owner| owner.client_id.clone()),
         });
     }
     Ok(rows)
@@ -169,12 +170,12 @@ async fn share_rows(client: &Client, group: &str) -> Result<Vec<Row>, Failure> {
     Ok(rows.collect())
 }
 
-impl Described {
+impl GroupReport {
     fn new(group: DescribedGroup, offsets: Vec<Row>) -> Self {
         let assigned = |topics: Vec<TopicPartitions>| {
             let topics = topics.into_iter();
             topics
-                .map(|topic| Assigned {
+                .map(|topic| TopicAssignment {
                     topic: topic.topic,
                     partitions: topic.partitions,
                 })
@@ -204,7 +205,7 @@ impl Described {
     }
 }
 
-fn state(group: &Described) -> String {
+fn state(group: &GroupReport) -> String {
     let epochs = match group.target_epoch {
         Some(target) => format!("{} (assignment {target})", group.epoch),
         None => group.epoch.to_string(),
@@ -221,13 +222,7 @@ fn state(group: &Described) -> String {
 
 fn members(members: &[Member]) -> String {
     let heading = [
-        "MEMBER",
-        "HOST",
-        "CLIENT",
-        "INSTANCE",
-        "EPOCH",
-        "READS",
-        "SHALL READ",
+        "MEMBER", "HOST", "CLIENT", "INSTANCE", "EPOCH", "READS", "TARGET",
     ];
     let rows = members.iter().map(|member| {
         vec![
@@ -240,12 +235,12 @@ fn members(members: &[Member]) -> String {
             format_assignment(&member.target),
         ]
     });
-    headed(&heading, rows)
+    table_with_headings(&heading, rows)
 }
 
 /// Formats an assignment as `orders:0,3 events:1`.
-fn format_assignment(assigned: &[Assigned]) -> String {
-    let of_topic = |topic: &Assigned| {
+fn format_assignment(assigned: &[TopicAssignment]) -> String {
+    let of_topic = |topic: &TopicAssignment| {
         let numbers: Vec<_> = topic.partitions.iter().map(ToString::to_string).collect();
         format!("{}:{}", topic.topic, numbers.join(","))
     };
@@ -277,5 +272,5 @@ fn lags(rows: &[Row]) -> String {
             text(&row.client_id),
         ]
     });
-    headed(&heading, rows)
+    table_with_headings(&heading, rows)
 }

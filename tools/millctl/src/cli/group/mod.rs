@@ -70,7 +70,7 @@ pub(super) async fn run(
 
 async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Listed {
+    struct GroupRow {
         group: String,
         state: String,
         r#type: String,
@@ -82,11 +82,11 @@ async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), F
         list.states.is_empty() || states.any(|state| state.eq_ignore_ascii_case(&group.state))
     };
     let listed = client.list_groups().await;
-    let groups: Vec<Listed> = listed
+    let groups: Vec<GroupRow> = listed
         .map_err(|error| failure(&error))?
         .into_iter()
         .filter(matches_filter)
-        .map(|group| Listed {
+        .map(|group| GroupRow {
             group: group.group,
             state: group.state,
             r#type: group.group_type,
@@ -99,7 +99,7 @@ async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), F
             let cells = [&g.group, &g.state, &g.r#type, or_dash(&g.protocol)];
             cells.map(String::from).to_vec()
         });
-        headed(&heading, rows)
+        table_with_headings(&heading, rows)
     })?;
     partial::hint(client, groups.is_empty() && list.states.is_empty()).await;
     Ok(())
@@ -111,13 +111,15 @@ pub(super) async fn run_delete(
     output: &Output,
 ) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Deleted {
+    struct DeletedGroup {
         group: String,
     }
 
     let deleted = client.delete_group(&group).await;
     deleted.map_err(|error| failure(&error))?;
-    output.result(&Deleted { group }, |d| format!("deleted group {}", d.group))
+    output.result(&DeletedGroup { group }, |d| {
+        format!("deleted group {}", d.group)
+    })
 }
 
 async fn run_delete_offsets(
@@ -126,7 +128,7 @@ async fn run_delete_offsets(
     output: &Output,
 ) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Forgotten {
+    struct DeletedOffset {
         topic: String,
         partition: u32,
     }
@@ -138,7 +140,7 @@ async fn run_delete_offsets(
         if delete
             .topics
             .iter()
-            .any(|scope| scope.has(topic, *partition))
+            .any(|scope| scope.includes(topic, *partition))
         {
             requested.entry(topic.clone()).or_default().push(*partition);
         }
@@ -153,11 +155,11 @@ async fn run_delete_offsets(
              {group}` shows its offsets"
         )));
     }
-    let rows: Vec<Forgotten> = requested
+    let rows: Vec<DeletedOffset> = requested
         .iter()
         .flat_map(|(topic, partitions)| {
             let of_topic = partitions.iter();
-            of_topic.map(|&partition| Forgotten {
+            of_topic.map(|&partition| DeletedOffset {
                 topic: topic.clone(),
                 partition,
             })
@@ -186,7 +188,7 @@ async fn run_delete_offsets(
 /// Fails with a list of the rejected partitions, if there are any.
 fn ensure_no_rejections<'a>(
     rejected: impl Iterator<Item = (&'a str, u32, ErrorCode)>,
-    done: &str,
+    action: &str,
 ) -> Result<(), Failure> {
     let lines: Vec<_> = rejected
         .map(|(topic, partition, code)| format!("partition {partition} of {topic}: {code}"))
@@ -194,12 +196,15 @@ fn ensure_no_rejections<'a>(
     if lines.is_empty() {
         return Ok(());
     }
-    let message = format!("not all offsets were {done}: {}", lines.join(", "));
+    let message = format!("not all offsets were {action}: {}", lines.join(", "));
     Err(Failure::new(Exit::Rejected, message))
 }
 
 /// Formats a table with these headings.
-pub(super) fn headed(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+pub(super) fn table_with_headings(
+    heading: &[&str],
+    rows: impl Iterator<Item = Vec<String>>,
+) -> String {
     let heading = heading.iter().map(ToString::to_string).collect();
     table(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::offsets::{self, TopicPartition};
 use super::scope::{Scope, parse_scope};
-use super::{ensure_no_rejections, headed, number_or_dash};
+use super::{ensure_no_rejections, number_or_dash, table_with_headings};
 use crate::cli::connect::{failure, unknown_topic};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{Output, note};
@@ -115,7 +115,7 @@ pub(super) async fn run(client: &Client, reset: &Reset, output: &Output) -> Resu
                 row.new.to_string(),
             ]
         });
-        headed(&heading, cells)
+        table_with_headings(&heading, cells)
     })?;
     if !reset.execute {
         note("nothing is changed yet; add --execute to apply the reset");

@@ -12,7 +12,7 @@ pub(in crate::cli) struct Scope {
 
 impl Scope {
     /// Returns whether the scope includes this partition.
-    pub(in crate::cli) fn has(&self, topic: &str, partition: u32) -> bool {
+    pub(in crate::cli) fn includes(&self, topic: &str, partition: u32) -> bool {
         let has_partition = |partitions: &Vec<u32>| partitions.contains(&partition);
         self.topic == topic && self.partitions.as_ref().is_none_or(has_partition)
     }
@@ -63,10 +63,10 @@ mod tests {
     #[test]
     fn topics_and_partitions_round_trip() {
         let whole_topic = parse_scope("orders").unwrap();
-        assert!(whole_topic.has("orders", 9) && !whole_topic.has("other", 9));
+        assert!(whole_topic.includes("orders", 9) && !whole_topic.includes("other", 9));
         assert_eq!(whole_topic.to_string(), "topic 'orders'");
         let subset = parse_scope("orders:0,3").unwrap();
-        assert!(subset.has("orders", 3) && !subset.has("orders", 1));
+        assert!(subset.includes("orders", 3) && !subset.includes("orders", 1));
         assert_eq!(subset.to_string(), "partition 0, 3 of topic 'orders'");
         for invalid in ["", ":1", "orders:", "orders:1,", "orders:-1", "orders:a"] {
             assert!(parse_scope(invalid).is_err(), "{invalid}");

@@ -5,7 +5,7 @@ use millrace_console::summaries::pluralize;
 use millrace_latency::display::{age, size};
 
 use super::waits::TopicVerification;
-use crate::cli::group::headed;
+use crate::cli::group::table_with_headings;
 
 pub(super) fn plan(plan: &MirrorPlan) -> String {
     let bytes = |bytes: Option<u64>| bytes.map_or("unknown".to_owned(), |it| size(it as f64));
@@ -15,7 +15,7 @@ pub(super) fn plan(plan: &MirrorPlan) -> String {
     });
     let table = match plan.topics.is_empty() {
         true => String::new(),
-        false => headed(&["topic", "partitions", "offsets", "size"], rows),
+        false => table_with_headings(&["topic", "partitions", "offsets", "size"], rows),
     };
     format!(
         "{table}{} with {} and {} ({}), and {}, from cluster {}\n",
@@ -42,7 +42,7 @@ pub(super) fn status(status: &MirrorStatus) -> String {
         ]
     });
     let mut lines = vec![format!("mirror {}: {}", status.mirror, summary(status))];
-    let table = headed(
+    let table = table_with_headings(
         &[
             "topic",
             "state",
@@ -56,7 +56,7 @@ pub(super) fn status(status: &MirrorStatus) -> String {
     lines.extend((!status.topics.is_empty()).then(|| table.trim_end().to_owned()));
     if let Some(ms) = status
         .groups_age_ms
-        .filter(|_| status.topics.iter().any(is_followed))
+        .filter(|_| status.topics.iter().any(is_mirrored))
     {
         lines.push(format!(
             "group offsets were copied {} ago",
@@ -115,13 +115,13 @@ fn summary(status: &MirrorStatus) -> String {
 
 /// Returns the lag of all topics that are not promoted, if it is known.
 pub(super) fn lag(status: &MirrorStatus) -> Option<u64> {
-    let followed = status.topics.iter().filter(|it| is_followed(it));
-    followed
+    let mirrored = status.topics.iter().filter(|it| is_mirrored(it));
+    mirrored
         .map(|it| it.lag)
         .try_fold(0_u64, |sum, lag| Some(sum.saturating_add(lag?)))
 }
 
-fn is_followed(topic: &TopicStatus) -> bool {
+fn is_mirrored(topic: &TopicStatus) -> bool {
     !["sealing", "promoted"].contains(&topic.state.as_str())
 }
 
@@ -159,7 +159,7 @@ pub(super) fn verification(results: &[TopicVerification]) -> String {
         let counts = [it.equal, it.compacted, it.lag].map(|it| it.to_string());
         [&[it.topic.clone()][..], &counts, &[result]].concat()
     });
-    headed(
+    table_with_headings(
         &[
             "topic",
             "records compared",

@@ -37,7 +37,7 @@ pub(super) struct LogDirectory {
 
 impl LogDirectory {
     /// Returns the log's display name.
-    pub(super) fn called(&self) -> String {
+    pub(super) fn display_name(&self) -> String {
         let id = self.id.to_string();
         self.name.clone().unwrap_or(id)
     }
@@ -68,7 +68,7 @@ impl Logs {
         }
         let names = Names::read(&metadata);
         for log in &mut logs {
-            log.name = names.of(log.id);
+            log.name = names.log_name(log.id);
         }
         Ok(Self { logs, _lock: lock })
     }

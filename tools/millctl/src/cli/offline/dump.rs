@@ -23,7 +23,7 @@ pub(super) fn run(logs: &Logs, records: bool, output: &Output) -> Result<(), Fai
         out: BufWriter::new(io::stdout()),
         json: output.is_json(),
         records,
-        scratch: Decompressor::new(),
+        decompressor: Decompressor::new(),
         error: None,
     };
     for log in &logs.logs {
@@ -47,7 +47,7 @@ struct Dump {
     out: BufWriter<io::Stdout>,
     json: bool,
     records: bool,
-    scratch: Decompressor,
+    decompressor: Decompressor,
     /// The first failure; nothing is printed after it.
     error: Option<Failure>,
 }
@@ -96,10 +96,10 @@ impl Dump {
             .map_err(|error| other(error.to_string()))?;
         let frame = Frame::check_stored(&bytes, log.id.checksum_seed())
             .map_err(|error| other(error.to_string()))?;
-        let mut scratch = std::mem::take(&mut self.scratch);
+        let mut decompressor = std::mem::take(&mut self.decompressor);
         let batch = frame.batch();
         let records = batch
-            .records(&mut scratch, MAX_FRAME_LEN)
+            .records(&mut decompressor, MAX_FRAME_LEN)
             .map_err(|error| other(error.to_string()))?;
         for record in records {
             let record = record.map_err(|error| other(error.to_string()))?;
@@ -110,7 +110,7 @@ impl Dump {
             };
             self.write(&line);
         }
-        self.scratch = scratch;
+        self.decompressor = decompressor;
         Ok(())
     }
 

@@ -40,14 +40,17 @@ impl Files {
     fn check(self, operation: &'static str, path: &Path) -> Result<(), DiskError> {
         match self.is_writable {
             true => Ok(()),
-            false => Err(failed(operation, path)(
+            false => Err(disk_error(operation, path)(
                 io::ErrorKind::ReadOnlyFilesystem.into(),
             )),
         }
     }
 }
 
-pub(super) fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskError {
+pub(super) fn disk_error(
+    operation: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> DiskError {
     move |source| DiskError {
         operation,
         path: path.to_owned(),
@@ -83,7 +86,7 @@ impl Disk for Files {
                 options.write(true).create_new(true);
             }
         }
-        let file = options.open(path).map_err(failed("open", path))?;
+        let file = options.open(path).map_err(disk_error("open", path))?;
         Ok(PlainFile {
             file,
             path: path.to_owned(),
@@ -96,14 +99,17 @@ impl Disk for Files {
 
     async fn create_dir_all(&self, path: &Path) -> Result<(), DiskError> {
         self.check("create", path)?;
-        fs::create_dir_all(path).map_err(failed("create", path))
+        fs::create_dir_all(path).map_err(disk_error("create", path))
     }
 
     async fn list(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(path).map_err(failed("list", path))? {
-            let entry = entry.map_err(failed("list", path))?;
-            let is_dir = entry.file_type().map_err(failed("list", path))?.is_dir();
+        for entry in fs::read_dir(path).map_err(disk_error("list", path))? {
+            let entry = entry.map_err(disk_error("list", path))?;
+            let is_dir = entry
+                .file_type()
+                .map_err(disk_error("list", path))?
+                .is_dir();
             entries.push(DirEntry {
                 name: entry.file_name().to_string_lossy().into(),
                 is_dir,
@@ -115,12 +121,12 @@ impl Disk for Files {
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
         self.check("rename", from)?;
-        fs::rename(from, to).map_err(failed("rename", from))
+        fs::rename(from, to).map_err(disk_error("rename", from))
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
         self.check("remove", path)?;
-        fs::remove_file(path).map_err(failed("remove", path))
+        fs::remove_file(path).map_err(disk_error("remove", path))
     }
 
     async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
@@ -130,8 +136,8 @@ impl Disk for Files {
 
     async fn sync_dir(&self, path: &Path) -> Result<(), DiskError> {
         self.check("sync", path)?;
-        let dir = fs::File::open(path).map_err(failed("open", path))?;
-        dir.sync_all().map_err(failed("sync", path))
+        let dir = fs::File::open(path).map_err(disk_error("open", path))?;
+        dir.sync_all().map_err(disk_error("sync", path))
     }
 }
 
@@ -148,7 +154,7 @@ impl File for PlainFile {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(failed("read", &self.path)(error)),
+                Err(error) => return Err(disk_error("read", &self.path)(error)),
             }
         }
         page.truncate(filled);
@@ -163,11 +169,11 @@ impl File for PlainFile {
             true => self.file.sync_data(),
             false => Ok(()),
         });
-        written.map_err(failed("write", &self.path))
+        written.map_err(disk_error("write", &self.path))
     }
 
     async fn sync(&self) -> Result<(), DiskError> {
-        self.file.sync_all().map_err(failed("sync", &self.path))
+        self.file.sync_all().map_err(disk_error("sync", &self.path))
     }
 
     async fn allocate(&self, _len: u64) -> Result<(), DiskError> {
@@ -175,12 +181,14 @@ impl File for PlainFile {
     }
 
     async fn truncate(&self, len: u64) -> Result<(), DiskError> {
-        self.file.set_len(len).map_err(failed("cut", &self.path))
+        self.file
+            .set_len(len)
+            .map_err(disk_error("cut", &self.path))
     }
 
     async fn len(&self) -> Result<u64, DiskError> {
         let metadata = self.file.metadata();
-        let metadata = metadata.map_err(failed("measure", &self.path))?;
+        let metadata = metadata.map_err(disk_error("measure", &self.path))?;
         Ok(metadata.len())
     }
 }

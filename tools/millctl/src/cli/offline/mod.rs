@@ -79,7 +79,7 @@ pub(super) fn run(command: &LogCommand, output: &Output) -> Result<(), Failure> 
             }
             let method = match (skip, cut) {
                 (true, _) => Some(RepairMethod::Skip),
-                (_, true) => Some(RepairMethod::Cut),
+                (_, true) => Some(RepairMethod::Truncate),
                 _ => None,
             };
             repair::run(&logs, method, output)

@@ -50,7 +50,7 @@ impl Names {
     }
 
     /// Returns `topic-partition`, if the topic is known.
-    pub(super) fn of(&self, log: LogId) -> Option<String> {
+    pub(super) fn log_name(&self, log: LogId) -> Option<String> {
         let topic = self.0.get(&log.topic)?;
         let suffix = log.companion_kind().map_or("", Companion::suffix);
         Some(format!("{topic}-{}{suffix}", log.parent().partition))

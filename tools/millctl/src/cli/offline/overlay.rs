@@ -12,7 +12,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use millrace_storage::disk::{BLOCK_LEN, DirEntry, Disk, DiskError, File, OpenMode};
 
-use super::files::failed;
+use super::files::disk_error;
 
 const BLOCK: u64 = BLOCK_LEN as u64;
 
@@ -42,11 +42,14 @@ impl OverlayDisk {
     fn find(&self, path: &Path, operation: &'static str) -> Result<OverlayFile, DiskError> {
         let mut files = self.files.borrow_mut();
         if let Some(file) = files.get(path) {
-            let missing = || failed(operation, path)(io::ErrorKind::NotFound.into());
+            let missing = || disk_error(operation, path)(io::ErrorKind::NotFound.into());
             return file.clone().ok_or_else(missing);
         }
-        let stored = fs::File::open(path).map_err(failed(operation, path))?;
-        let len = stored.metadata().map_err(failed(operation, path))?.len();
+        let stored = fs::File::open(path).map_err(disk_error(operation, path))?;
+        let len = stored
+            .metadata()
+            .map_err(disk_error(operation, path))?
+            .len();
         let file = OverlayFile::new(path, Some((stored, len)), len);
         files.insert(path.to_owned(), Some(file.clone()));
         Ok(file)
@@ -94,7 +97,9 @@ impl Disk for OverlayDisk {
                 Ok(file)
             }
             Err(error) => Err(error),
-            Ok(_) => Err(failed("create", path)(io::ErrorKind::AlreadyExists.into())),
+            Ok(_) => Err(disk_error("create", path)(
+                io::ErrorKind::AlreadyExists.into(),
+            )),
         }
     }
 
@@ -107,9 +112,12 @@ impl Disk for OverlayDisk {
         match fs::read_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             listed => {
-                for entry in listed.map_err(failed("list", path))? {
-                    let entry = entry.map_err(failed("list", path))?;
-                    let is_dir = entry.file_type().map_err(failed("list", path))?.is_dir();
+                for entry in listed.map_err(disk_error("list", path))? {
+                    let entry = entry.map_err(disk_error("list", path))?;
+                    let is_dir = entry
+                        .file_type()
+                        .map_err(disk_error("list", path))?
+                        .is_dir();
                     entries.insert(entry.file_name().to_string_lossy().into_owned(), is_dir);
                 }
             }
@@ -145,7 +153,7 @@ impl Disk for OverlayDisk {
     }
 
     async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
-        Err(failed("remove", path)(
+        Err(disk_error("remove", path)(
             io::ErrorKind::ReadOnlyFilesystem.into(),
         ))
     }
@@ -162,12 +170,12 @@ impl Content {
             return Ok(block.clone());
         }
         let mut block = vec![0; BLOCK_LEN];
-        let Some((file, counts)) = &self.stored else {
+        let Some((file, visible_len)) = &self.stored else {
             return Ok(block);
         };
-        let len = counts.saturating_sub(at).min(BLOCK) as usize;
+        let len = visible_len.saturating_sub(at).min(BLOCK) as usize;
         file.read_exact_at(&mut block[..len], at)
-            .map_err(failed("read", &self.path))?;
+            .map_err(disk_error("read", &self.path))?;
         Ok(block)
     }
 }
@@ -215,8 +223,8 @@ impl File for OverlayFile {
             content.blocks.insert(len / BLOCK, last);
         }
         drop(content.blocks.split_off(&len.div_ceil(BLOCK)));
-        if let Some((_, counts)) = &mut content.stored {
-            *counts = len.min(*counts);
+        if let Some((_, visible_len)) = &mut content.stored {
+            *visible_len = len.min(*visible_len);
         }
         content.len = len;
         Ok(())

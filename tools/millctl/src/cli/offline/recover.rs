@@ -264,7 +264,7 @@ fn adopt(
     broker: BrokerId,
     name: String,
     id: TopicId,
-    logs: &TopicSummary,
+    summary: &TopicSummary,
 ) -> Result<(), Box<dyn Error>> {
     let settings = [
         ("cleanup.policy", "delete"),
@@ -279,10 +279,10 @@ fn adopt(
         name,
         id,
         overrides: settings.map(setting).into(),
-        assignments: vec![vec![broker]; logs.partitions],
+        assignments: vec![vec![broker]; summary.partitions],
     };
     // A client can choose any producer ID, which must not use up the rest.
-    Ok(cluster.adopt_logs(topic, logs.epoch, logs.producer.min(i64::MAX / 2) + 1)?)
+    Ok(cluster.adopt_logs(topic, summary.epoch, summary.producer.min(i64::MAX / 2) + 1)?)
 }
 
 /// Replaces the metadata log with a snapshot of `cluster`.
@@ -296,7 +296,7 @@ fn install(dir: &Path, broker: BrokerId, cluster: &Cluster) -> Result<(), Box<dy
         meta: SnapshotMeta {
             index,
             term,
-            membership: Membership::of_voters([broker]),
+            membership: Membership::from_voters([broker]),
         },
         data: cluster.to_snapshot().into(),
     };

@@ -28,11 +28,11 @@ pub(super) enum RepairMethod {
     /// Skip the damaged records.
     Skip,
     /// Truncate the log before the first damage.
-    Cut,
+    Truncate,
 }
 
 #[derive(Debug, Serialize)]
-struct Repaired {
+struct RepairReport {
     log: String,
     name: Option<String>,
     lost: Vec<LostRecords>,
@@ -62,18 +62,18 @@ pub(super) fn run(
     method: Option<RepairMethod>,
     output: &Output,
 ) -> Result<(), Failure> {
-    let mut repaired = Vec::new();
+    let mut reports = Vec::new();
     for log in &logs.logs {
-        repaired.extend(repair(log, method)?);
+        reports.extend(repair(log, method)?);
     }
-    output.result(&repaired, |repaired| text(repaired, method))?;
-    match (repaired.is_empty(), method) {
+    output.result(&reports, |reports| text(reports, method))?;
+    match (reports.is_empty(), method) {
         (false, None) => Err(Failure::new(
             Exit::Damage,
             format!(
                 "{} of {} logs are corrupt; nothing was changed: `--skip` keeps the records \
                  before and after the corruption, and `--cut` keeps only those before it",
-                repaired.len(),
+                reports.len(),
                 logs.logs.len()
             ),
         )),
@@ -82,7 +82,10 @@ pub(super) fn run(
 }
 
 /// Repairs a log, or does a dry run if `method` is `None`. Returns `None` if the log is undamaged.
-fn repair(log: &LogDirectory, method: Option<RepairMethod>) -> Result<Option<Repaired>, Failure> {
+fn repair(
+    log: &LogDirectory,
+    method: Option<RepairMethod>,
+) -> Result<Option<RepairReport>, Failure> {
     let mut suspects: Vec<Offset> = Vec::new();
     inspect(log, |file, finding| {
         if let (Finding::Problem { .. }, Some(base)) = (finding, base_of_segment(file))
@@ -108,7 +111,7 @@ fn repair(log: &LogDirectory, method: Option<RepairMethod>) -> Result<Option<Rep
         Some(_) => runtime.block_on(repair_log(Files::writable(), &root, log, &suspects, method)),
     };
     outcome.map(Some).map_err(|error| {
-        let message = format!("cannot repair {}: {error}", log.called());
+        let message = format!("cannot repair {}: {error}", log.display_name());
         Failure::new(Exit::Other, message)
     })
 }
@@ -141,7 +144,7 @@ async fn repair_log<D: Disk>(
     log: &LogDirectory,
     suspects: &[Offset],
     method: Option<RepairMethod>,
-) -> Result<Repaired, String> {
+) -> Result<RepairReport, String> {
     let storage = Storage::new(disk, root.to_owned(), StorageLimits::default());
     let settings = Rc::new(TopicSettings::default());
     let opening = storage.open_log(log.id, settings, LeaderEpoch(0), now());
@@ -154,18 +157,18 @@ async fn repair_log<D: Disk>(
     for lost in &lost {
         losses.push(describe_loss(&opened, lost).await);
     }
-    if method == Some(RepairMethod::Cut) {
+    if method == Some(RepairMethod::Truncate) {
         let cut = opened.truncate(first).await;
         cut.map_err(|error| error.to_string())?;
     }
-    Ok(Repaired {
+    Ok(RepairReport {
         log: log.id.to_string(),
         name: log.name.clone(),
         lost: losses,
         cut_costs: end.0 - first.0,
         done: method.map(|method| match method {
             RepairMethod::Skip => "skipped",
-            RepairMethod::Cut => "cut",
+            RepairMethod::Truncate => "cut",
         }),
     })
 }
@@ -177,7 +180,7 @@ pub(super) fn now() -> Timestamp {
 }
 
 async fn describe_loss<D: Disk>(log: &Log<D>, lost: &LostRange) -> LostRecords {
-    let before = match lost.from > log.log_start() {
+    let preceding = match lost.from > log.log_start() {
         true => timestamp_at(log, Offset(lost.from.0 - 1)).await,
         false => None,
     };
@@ -188,7 +191,7 @@ async fn describe_loss<D: Disk>(log: &Log<D>, lost: &LostRange) -> LostRecords {
         file: format!("{:020}.log", lost.segment.0),
         position: lost.position.0,
         bytes: lost.bytes,
-        after: before,
+        after: preceding,
         before: timestamp_at(log, lost.to).await,
     }
 }
@@ -200,13 +203,13 @@ async fn timestamp_at<D: Disk>(log: &Log<D>, offset: Offset) -> Option<i64> {
     (timestamp != Timestamp::NONE).then_some(timestamp.0)
 }
 
-fn text(repaired: &[Repaired], method: Option<RepairMethod>) -> String {
-    if repaired.is_empty() {
+fn text(reports: &[RepairReport], method: Option<RepairMethod>) -> String {
+    if reports.is_empty() {
         return "no corruption found\n".to_owned();
     }
     let heading = ["LOG", "OFFSETS", "RECORDS", "BYTES", "FILE", "BETWEEN"];
     let mut rows = vec![heading.map(String::from).to_vec()];
-    for log in repaired {
+    for log in reports {
         let name = log.name.as_ref().unwrap_or(&log.log);
         for lost in &log.lost {
             let time = |at: Option<i64>| at.map_or_else(|| "-".to_owned(), utc);
@@ -221,12 +224,12 @@ fn text(repaired: &[Repaired], method: Option<RepairMethod>) -> String {
         }
     }
     let mut text = table(&rows);
-    for log in repaired {
+    for log in reports {
         let name = log.name.as_ref().unwrap_or(&log.log);
         let records: u64 = log.lost.iter().map(|lost| lost.records).sum();
         text.push_str(&match method {
             Some(RepairMethod::Skip) => format!("{name}: {records} records are lost and skipped\n"),
-            Some(RepairMethod::Cut) => {
+            Some(RepairMethod::Truncate) => {
                 format!("{name}: truncated, {} offsets are lost\n", log.cut_costs)
             }
             None => format!(
@@ -253,7 +256,7 @@ mod tests {
     };
 
     /// Creates a log of ten batches with two records each, and damages the third batch.
-    async fn damaged(root: &Path) -> LogDirectory {
+    async fn damaged_log(root: &Path) -> LogDirectory {
         let storage = Storage::new(Files::writable(), root.to_owned(), StorageLimits::default());
         let settings = Rc::new(TopicSettings::default());
         let opened = storage.open_log(ID, settings, LeaderEpoch(1), now());
@@ -310,19 +313,22 @@ mod tests {
 
     #[test]
     fn a_repair_matches_its_dry_run() {
-        for (method, expected_end) in [(RepairMethod::Skip, 20), (RepairMethod::Cut, 4)] {
+        for (method, expected_end) in [(RepairMethod::Skip, 20), (RepairMethod::Truncate, 4)] {
             let root = tempfile::tempdir().unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = { runtime }.build().unwrap();
-            let log = runtime.block_on(damaged(root.path()));
+            let log = runtime.block_on(damaged_log(root.path()));
             let before = content(&log);
-            let tried = repair(&log, None).unwrap().unwrap();
+            let dry_run = repair(&log, None).unwrap().unwrap();
             assert_eq!(content(&log), before, "nothing is changed");
-            assert_eq!((tried.lost.len(), tried.cut_costs), (1, 16));
-            assert_eq!((tried.lost[0].first_offset, tried.lost[0].records), (4, 2));
-            assert!(tried.lost[0].after.is_some() && tried.lost[0].before.is_some());
-            let done = repair(&log, Some(method)).unwrap().unwrap();
-            assert_eq!((done.lost.len(), done.done.is_some()), (1, true));
+            assert_eq!((dry_run.lost.len(), dry_run.cut_costs), (1, 16));
+            assert_eq!(
+                (dry_run.lost[0].first_offset, dry_run.lost[0].records),
+                (4, 2)
+            );
+            assert!(dry_run.lost[0].after.is_some() && dry_run.lost[0].before.is_some());
+            let applied = repair(&log, Some(method)).unwrap().unwrap();
+            assert_eq!((applied.lost.len(), applied.done.is_some()), (1, true));
             assert_eq!(end(&log), expected_end, "{method:?}");
             assert!(
                 repair(&log, None).unwrap().is_none(),

@@ -119,7 +119,7 @@ fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
                     "offsets {} to {} of {}, which {state}",
                     file.from,
                     file.to.0 - 1,
-                    log.called()
+                    log.display_name()
                 ),
                 log,
                 file: Some(file),

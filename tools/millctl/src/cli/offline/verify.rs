@@ -10,7 +10,7 @@ use super::directories::{LogDirectory, Logs};
 use super::inspect;
 
 #[derive(Debug, Serialize)]
-struct Verified {
+struct LogReport {
     log: String,
     /// `topic-partition`, if the metadata has the topic's name.
     name: Option<String>,
@@ -31,16 +31,16 @@ struct Problem {
     reason: String,
 }
 
-impl Verified {
-    fn called(&self) -> &str {
+impl LogReport {
+    fn display_name(&self) -> &str {
         self.name.as_ref().unwrap_or(&self.log)
     }
 }
 
 pub(super) fn run(logs: &Logs, output: &Output) -> Result<(), Failure> {
-    let verified: Vec<Verified> = logs.logs.iter().map(verify).collect::<Result<_, _>>()?;
-    output.result(&verified, |verified| text(verified))?;
-    let mut damaged = verified.iter().filter(|log| !log.problems.is_empty());
+    let reports: Vec<LogReport> = logs.logs.iter().map(verify).collect::<Result<_, _>>()?;
+    output.result(&reports, |reports| text(reports))?;
+    let mut damaged = reports.iter().filter(|log| !log.problems.is_empty());
     let Some(first) = damaged.next() else {
         return Ok(());
     };
@@ -55,13 +55,13 @@ pub(super) fn run(logs: &Logs, output: &Output) -> Result<(), Failure> {
             "{} of {} logs are corrupt, first {} in {file} at byte {position}: {reason}; \
              `millctl log repair` shows the affected records and can repair the logs",
             damaged.count() + 1,
-            verified.len(),
-            first.called()
+            reports.len(),
+            first.display_name()
         ),
     ))
 }
 
-fn verify(log: &LogDirectory) -> Result<Verified, Failure> {
+fn verify(log: &LogDirectory) -> Result<LogReport, Failure> {
     let (mut problems, mut torn_tail, mut next_offset) = (Vec::new(), false, 0);
     let summary = inspect(log, |file, finding| match finding {
         Finding::Problem { position, reason } => {
@@ -78,7 +78,7 @@ fn verify(log: &LogDirectory) -> Result<Verified, Failure> {
         | Finding::Superseded
         | Finding::Item { .. } => {}
     })?;
-    Ok(Verified {
+    Ok(LogReport {
         log: log.id.to_string(),
         name: log.name.clone(),
         segments: summary.segments,
@@ -91,7 +91,7 @@ fn verify(log: &LogDirectory) -> Result<Verified, Failure> {
     })
 }
 
-fn text(verified: &[Verified]) -> String {
+fn text(reports: &[LogReport]) -> String {
     let heading = [
         "LOG",
         "SEGMENTS",
@@ -101,7 +101,7 @@ fn text(verified: &[Verified]) -> String {
         "NEXT OFFSET",
         "STATE",
     ];
-    let row = |log: &Verified| {
+    let row = |log: &LogReport| {
         let state = match (log.problems.len(), log.torn_tail) {
             (0, false) => "whole".into(),
             (0, true) => "whole, with remains of a write that was not yet durable".into(),
@@ -109,7 +109,7 @@ fn text(verified: &[Verified]) -> String {
             (problems, _) => format!("{problems} problems"),
         };
         vec![
-            log.called().to_owned(),
+            log.display_name().to_owned(),
             log.segments.to_string(),
             log.frames.to_string(),
             log.records.to_string(),
@@ -121,10 +121,10 @@ fn text(verified: &[Verified]) -> String {
     let heading = heading.map(String::from).to_vec();
     let mut text = table(
         &std::iter::once(heading)
-            .chain(verified.iter().map(row))
+            .chain(reports.iter().map(row))
             .collect::<Vec<_>>(),
     );
-    for log in verified {
+    for log in reports {
         for Problem {
             file,
             position,
@@ -133,7 +133,7 @@ fn text(verified: &[Verified]) -> String {
         {
             text.push_str(&format!(
                 "{}: {}/{file} at byte {position}: {reason}\n",
-                log.called(),
+                log.display_name(),
                 log.log
             ));
         }

@@ -14,7 +14,7 @@ pub(super) struct Stacks {
     /// Samples by thread name and functions, outermost first and separated by semicolons.
     by_stack: BTreeMap<String, u64>,
     /// The samples of shards that have a user-space frame.
-    of_shards: u64,
+    shard_samples: u64,
     /// Those of them that have a Rust function.
     symbolized: u64,
     /// Those of them that have at least [`MIN_DEPTH`] Rust functions.
@@ -75,7 +75,7 @@ impl Stacks {
         let count = |code| frames.iter().filter(|frame| frame.code == code).count();
         self.has_kernel |= count(Code::Kernel) > 0;
         if thread.starts_with("shard-") && count(Code::Kernel) < frames.len() {
-            self.of_shards += 1;
+            self.shard_samples += 1;
             self.symbolized += u64::from(count(Code::Rust) > 0);
             self.deep += u64::from(count(Code::Rust) >= MIN_DEPTH);
         }
@@ -95,7 +95,7 @@ impl Stacks {
     /// Returns what the graph lacks, and how to get it.
     pub(super) fn warnings(&self) -> Vec<&'static str> {
         let mut warnings = Vec::new();
-        if self.of_shards == 0 {
+        if self.shard_samples == 0 {
             warnings.push("no shard was sampled: the process is idle or not a broker");
         } else if self.symbolized == 0 {
             warnings

@@ -94,7 +94,7 @@ async fn print_records(
         );
         let first = tokio::select! {
             biased;
-            () = interrupt.pressed() => return Err(Failure::interrupted()),
+            () = interrupt.wait() => return Err(Failure::interrupted()),
             first = queue.receive() => Some(first),
             () = tokio::time::sleep(consume.idle), if !consume.follow => None,
         };
@@ -111,31 +111,31 @@ async fn print_records(
             }
             continue;
         };
-        let jobs =
+        let deliveries =
             std::iter::once(first).chain(std::iter::from_fn(|| queue.try_receive().transpose()));
-        let jobs: Result<Vec<_>, _> = jobs
+        let deliveries: Result<Vec<_>, _> = deliveries
             .take(usize::try_from(remaining).unwrap_or(usize::MAX))
             .collect();
-        let (jobs, mut text) = (jobs.map_err(|error| failure(&error))?, Vec::new());
-        for job in &jobs {
+        let (deliveries, mut text) = (deliveries.map_err(|error| failure(&error))?, Vec::new());
+        for delivery in &deliveries {
             if output.is_json() {
-                let record = JsonRecord::new(&job.topic, &job.record, Schemas::default());
+                let record = JsonRecord::new(&delivery.topic, &delivery.record, Schemas::default());
                 text.extend(
                     json(&JsonDelivery {
                         record,
-                        delivery_count: job.delivery_count,
+                        delivery_count: delivery.delivery_count,
                     })
                     .bytes()
                     .chain([b'\n']),
                 );
             } else {
-                template.render(&job.topic, &job.record, &mut text);
+                template.render(&delivery.topic, &delivery.record, &mut text);
             }
         }
         output.bytes(&text)?;
-        remaining -= jobs.len() as u64;
+        remaining -= deliveries.len() as u64;
         let mut confirmed = Ok(());
-        for acknowledgement in Vec::from_iter(jobs.into_iter().map(acknowledge)) {
+        for acknowledgement in Vec::from_iter(deliveries.into_iter().map(acknowledge)) {
             confirmed = confirmed.and(acknowledgement.await);
         }
         match confirmed {

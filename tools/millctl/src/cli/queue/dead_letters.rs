@@ -7,7 +7,7 @@ use serde_json::json;
 use super::printable;
 use crate::cli::connect::failure;
 use crate::cli::exit::Failure;
-use crate::cli::group::headed;
+use crate::cli::group::table_with_headings;
 use crate::cli::output::{Output, note};
 use crate::cli::time::utc;
 
@@ -81,7 +81,7 @@ pub(super) async fn list(client: &Client, list: &List, output: &Output) -> Resul
                 printable(&String::from_iter(value)),
             ]
         });
-        headed(
+        table_with_headings(
             &[
                 "FAILED AT",
                 "TOPIC",

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{SHARE, printable};
 use crate::cli::connect::failure;
 use crate::cli::exit::Failure;
-use crate::cli::group::{headed, number_or_dash};
+use crate::cli::group::{number_or_dash, table_with_headings};
 use crate::cli::output::{Output, note};
 use crate::cli::partial;
 
@@ -199,7 +199,7 @@ fn text(queue: &Description) -> String {
         let rows = configs
             .iter()
             .map(|(name, value)| vec![name.clone(), printable(value)]);
-        parts.push(headed(&["SETTING", "VALUE"], rows));
+        parts.push(table_with_headings(&["SETTING", "VALUE"], rows));
     }
     parts.join("\n")
 }
@@ -214,5 +214,5 @@ fn with_counts(
         cells.extend(counts.unwrap_or_default().map(number_or_dash));
         cells
     });
-    headed(&[headings, &COUNT_HEADINGS].concat(), rows)
+    table_with_headings(&[headings, &COUNT_HEADINGS].concat(), rows)
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::connect::failure;
 use super::exit::Failure;
 use super::group::scope::{Scope, parse_scope};
-use super::group::{self, headed};
+use super::group::{self, table_with_headings};
 use super::output::{Output, note};
 use super::position::parse_from;
 use super::topic::{self, parse_setting};
@@ -165,7 +165,7 @@ async fn run_reset(client: &Client, reset: Reset, output: &Output) -> Result<(),
                 it.start.to_string(),
             ]
         });
-        headed(&["TOPIC", "PARTITION", "NEW START"], rows)
+        table_with_headings(&["TOPIC", "PARTITION", "NEW START"], rows)
     })
 }
 

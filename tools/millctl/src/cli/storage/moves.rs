@@ -35,7 +35,7 @@ pub(in crate::cli) struct Move {
 }
 
 #[derive(Serialize)]
-struct Moved<'a> {
+struct MoveReport<'a> {
     topic: &'a str,
     partitions: Vec<u32>,
     broker: u32,
@@ -58,14 +58,14 @@ pub(super) async fn run(client: &Client, options: &Move, output: &Output) -> Res
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    let moved = Moved {
+    let report = MoveReport {
         topic: &options.topic,
         partitions: replicas.iter().map(|it| it.partition).collect(),
         broker: broker.0,
         directory: &options.to,
         done,
     };
-    output.result(&moved, |it| {
+    output.result(&report, |it| {
         let state = if done { "is in" } else { "is moving to" };
         let line = |partition| {
             format!(

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::connect::failure;
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::group::headed;
+use crate::cli::group::table_with_headings;
 use crate::cli::output::{Output, json, note};
 use crate::cli::time::utc;
 
@@ -138,7 +138,7 @@ async fn list(client: &Client, source: Option<String>, output: &Output) -> Resul
                 time(it.purge_at_ms),
             ]
         });
-        headed(&["TOPIC", "ID", "PARTITIONS", "STATE", "KEPT UNTIL"], rows)
+        table_with_headings(&["TOPIC", "ID", "PARTITIONS", "STATE", "KEPT UNTIL"], rows)
     })
 }
 
@@ -152,7 +152,7 @@ fn describe(report: &RestoreReport) -> String {
             time(it.last_timestamp),
         ]
     });
-    let table = headed(&["TOPIC", "PARTITION", "START", "END", "LAST RECORD"], rows);
+    let table = table_with_headings(&["TOPIC", "PARTITION", "START", "END", "LAST RECORD"], rows);
     let Some(RestoredCluster {
         snapshot_ms,
         topics,

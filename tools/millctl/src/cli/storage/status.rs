@@ -73,7 +73,7 @@ impl Status {
         let problems = self.problems.iter().cloned().chain(missing);
         let mut sections = vec![
             section(&self.all(|it| &it.directories), directory),
-            section(&self.all(|it| &it.moves), moving),
+            section(&self.all(|it| &it.moves), replica_move),
             section(&self.all(|it| &it.stores), store),
             section(&backlogs, backlog),
             self.totals(),
@@ -146,7 +146,7 @@ fn directory(it: &DirectoryEntry) -> Cells {
     ]
 }
 
-fn moving(it: &MoveEntry) -> Cells {
+fn replica_move(it: &MoveEntry) -> Cells {
     let state = match (&it.failure, it.remaining_bytes) {
         (Some(reason), _) => format!("failed: {reason}"),
         (None, Some(_)) => "copying".to_owned(),

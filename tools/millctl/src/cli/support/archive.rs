@@ -19,7 +19,7 @@ const FOLDER: &str = "millrace-support";
 
 /// A part that could not be collected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Missing {
+pub(super) struct MissingPart {
     pub(super) part: String,
     pub(super) reason: String,
 }
@@ -28,14 +28,14 @@ pub(super) struct Missing {
 #[derive(Debug, Default)]
 pub(super) struct Parts {
     files: Vec<(String, Vec<u8>)>,
-    missing: Vec<Missing>,
+    missing: Vec<MissingPart>,
 }
 
 impl Parts {
-    pub(super) fn add(&mut self, part: &str, created: Result<Vec<u8>, String>) {
-        match created {
+    pub(super) fn add(&mut self, part: &str, result: Result<Vec<u8>, String>) {
+        match result {
             Ok(content) => self.files.push((part.to_owned(), content)),
-            Err(reason) => self.missing.push(Missing {
+            Err(reason) => self.missing.push(MissingPart {
                 part: part.to_owned(),
                 reason,
             }),
@@ -46,7 +46,7 @@ impl Parts {
         self.files.iter().map(|(name, _)| name.as_str())
     }
 
-    pub(super) fn missing(&self) -> &[Missing] {
+    pub(super) fn missing(&self) -> &[MissingPart] {
         &self.missing
     }
 
@@ -80,7 +80,7 @@ impl Parts {
         for name in self.names() {
             text += &format!("{name}\n");
         }
-        for Missing { part, reason } in &self.missing {
+        for MissingPart { part, reason } in &self.missing {
             text += &format!("missing: {part}: {reason}\n");
         }
         text

@@ -80,8 +80,8 @@ fn settings(
     subcommand: &[&str],
 ) -> Result<Vec<u8>, String> {
     let (mut command, arguments) = command()?;
-    let printed = output_of(command.args(subcommand).args(arguments), COMMAND_TIMEOUT)?;
-    Ok(without_secrets(&String::from_utf8_lossy(&printed)).into_bytes())
+    let stdout = output_of(command.args(subcommand).args(arguments), COMMAND_TIMEOUT)?;
+    Ok(without_secrets(&String::from_utf8_lossy(&stdout)).into_bytes())
 }
 
 /// Returns a command for a process's executable, with its directory and environment, and the
@@ -113,7 +113,7 @@ fn command_of(process: &Path) -> Result<(Command, Vec<OsString>), String> {
 fn read_log(process: &Path) -> Result<Vec<u8>, String> {
     let target = fs::read_link(process.join(LOG_DESCRIPTOR)).map_err(|error| error.to_string())?;
     match target.is_file() {
-        true => end_of(&target),
+        true => read_tail(&target),
         false => Err(format!(
             "the log is written to {}; try `journalctl`, and pass a file with --log",
             target.display()
@@ -122,18 +122,18 @@ fn read_log(process: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the tail of a log, starting at a line boundary.
-pub(super) fn end_of(log: &Path) -> Result<Vec<u8>, String> {
+pub(super) fn read_tail(log: &Path) -> Result<Vec<u8>, String> {
     let read = || {
         let mut file = File::open(log)?;
         let skipped = file.metadata()?.len().saturating_sub(LOG_LEN);
         file.seek(SeekFrom::Start(skipped))?;
-        let mut end = Vec::new();
-        file.take(LOG_LEN).read_to_end(&mut end)?;
+        let mut tail = Vec::new();
+        file.take(LOG_LEN).read_to_end(&mut tail)?;
         if skipped > 0 {
-            let first = memchr::memchr(b'\n', &end).map_or(0, |at| at + 1);
-            end.drain(..first);
+            let first = memchr::memchr(b'\n', &tail).map_or(0, |at| at + 1);
+            tail.drain(..first);
         }
-        Ok(end)
+        Ok(tail)
     };
     read().map_err(|error: std::io::Error| format!("{}: {error}", log.display()))
 }
@@ -161,7 +161,7 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
         .stderr(Stdio::piped())
         .spawn();
     let mut child = started.map_err(|error| spawn_error(&program, &error))?;
-    let printed = collect(child.stdout.take());
+    let stdout = collect(child.stdout.take());
     let stderr = collect(child.stderr.take());
     let started_at = Instant::now();
     let status = loop {
@@ -177,10 +177,10 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
         }
     };
     let join = |thread: thread::JoinHandle<Vec<u8>>| thread.join().unwrap_or_default();
-    let (printed, stderr) = (join(printed), join(stderr));
+    let (stdout, stderr) = (join(stdout), join(stderr));
     match status {
         None => Err(format!("timed out after {timeout:?}")),
-        Some(status) if status.success() || !printed.is_empty() => Ok(printed),
+        Some(status) if status.success() || !stdout.is_empty() => Ok(stdout),
         Some(status) => {
             let stderr = String::from_utf8_lossy(&stderr);
             let stderr = stderr.trim().trim_start_matches("error: ");

@@ -65,8 +65,8 @@ pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> R
         screen.show(&text)?;
         tokio::select! {
             () = tokio::time::sleep(interval) => {}
-            KeyAction::Quit = screen.pressed() => return Ok(()),
-            () = interrupt.pressed() => return Ok(()),
+            KeyAction::Quit = screen.next_key() => return Ok(()),
+            () = interrupt.wait() => return Ok(()),
         }
     }
 }
@@ -181,6 +181,6 @@ async fn read(client: Client, broker_id: Option<u32>) -> Result<Document, Failur
 }
 
 async fn with_timeout<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let slow = |_| Failure::new(Exit::Connection, "the request timed out");
-    timeout(RESPONSE_TIMEOUT, work).await.map_err(slow)?
+    let timed_out = |_| Failure::new(Exit::Connection, "the request timed out");
+    timeout(RESPONSE_TIMEOUT, work).await.map_err(timed_out)?
 }

@@ -77,7 +77,7 @@ impl Screen {
     }
 
     /// Waits for a recognized key.
-    pub(super) async fn pressed(&mut self) -> KeyAction {
+    pub(super) async fn next_key(&mut self) -> KeyAction {
         match self.keys.recv().await {
             Some(key) => key,
             // Without keyboard input, Ctrl-C still works.

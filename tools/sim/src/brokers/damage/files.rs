@@ -77,7 +77,7 @@ pub enum Damage {
     /// The block in its middle fails with an I/O error.
     Unreadable,
     /// It ends in its middle.
-    Cut,
+    Truncated,
     /// It is empty.
     Emptied,
     /// It is removed.
@@ -92,7 +92,7 @@ impl Damage {
         Self::Flipped(50),
         Self::Zeroed,
         Self::Unreadable,
-        Self::Cut,
+        Self::Truncated,
         Self::Emptied,
         Self::Missing,
         Self::Older,
@@ -144,7 +144,7 @@ pub fn apply(
                 has_changed |=
                     middle < bytes.len() && disk.set_unreadable(&path, Some(middle as u64)).is_ok()
             }
-            Damage::Cut => replace(disk, &path, bytes.get(..middle)),
+            Damage::Truncated => replace(disk, &path, bytes.get(..middle)),
             Damage::Emptied => replace(disk, &path, Some(&[])),
             Damage::Missing => replace(disk, &path, None),
             Damage::Older => replace(disk, &path, older.get(&path).map(Vec::as_slice)),

@@ -7,8 +7,8 @@ mod positions;
 use std::time::Duration;
 
 use super::faults::Fault;
-use super::history::{CHECK_INTERVAL, HEAL, History};
-use super::machine::{End, Machine};
+use super::history::{CHECK_INTERVAL, HEAL_TIMEOUT, History};
+use super::machine::{Machine, Termination};
 use crate::trace::{Violation, ensure};
 use files::{Damage, Snapshot, Target};
 
@@ -53,7 +53,11 @@ impl History {
         let Some(target) = Target::files_to_move(error).filter(|_| machine.is_damaged.get()) else {
             return false;
         };
-        machine.end(&self.world, End::Kill, &mut fastrand::Rng::with_seed(0));
+        machine.terminate(
+            &self.world,
+            Termination::Kill,
+            &mut fastrand::Rng::with_seed(0),
+        );
         let has_moved = files::apply(
             &machine.disk(),
             ALL_LOGS,
@@ -72,9 +76,9 @@ impl History {
         random: &mut fastrand::Rng,
     ) -> Result<(), Violation> {
         tracing::debug!(?fault, broker = %machine.id, "injecting a fault");
-        self.setting.faults.borrow_mut().add(fault);
+        self.context.faults.borrow_mut().add(fault);
         if fault == Fault::Stop {
-            let end = self.world.age() + HEAL;
+            let end = self.world.age() + HEAL_TIMEOUT;
             machine.begin_shutdown(&self.world);
             while machine.is_stopping() && !machine.has_stopped(&self.world, random) {
                 ensure!(
@@ -86,11 +90,11 @@ impl History {
             }
         }
         let end = if fault == Fault::PowerLoss {
-            End::PowerLoss
+            Termination::PowerLoss
         } else {
-            End::Kill
+            Termination::Kill
         };
-        machine.end(&self.world, end, random);
+        machine.terminate(&self.world, end, random);
         Ok(())
     }
 
@@ -105,7 +109,7 @@ impl History {
             };
             if files::apply(&victim.disk(), ALL_LOGS, target, damage, older) {
                 tracing::debug!(?target, ?damage, broker = %victim.id, "damaging files");
-                return self.setting.faults.borrow_mut().add(Fault::DamagedFiles);
+                return self.context.faults.borrow_mut().add(Fault::DamagedFiles);
             }
         }
     }

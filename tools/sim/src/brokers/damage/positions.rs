@@ -5,10 +5,10 @@ use millrace_model::ErrorCode;
 
 use crate::brokers::client::CoordinatorType;
 use crate::brokers::committer::{OFFSET_COMMIT, OFFSET_FETCH};
+use crate::brokers::context::TOPIC;
 use crate::brokers::coordinator::Coordinator;
 use crate::brokers::queues::admin;
 use crate::brokers::requests;
-use crate::brokers::setting::TOPIC;
 use crate::brokers::tiering::Script;
 
 const GROUP: &str = "consumers";

@@ -259,7 +259,7 @@ impl Cluster {
     }
 
     async fn link(&self) -> Link {
-        self.client.any().await.expect("the broker runs")
+        self.client.connect_to_any().await.expect("the broker runs")
     }
 
     async fn coordinator(&self) -> Link {

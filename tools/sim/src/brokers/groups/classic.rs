@@ -23,14 +23,14 @@ const HEARTBEAT: i16 = 4;
 const ASSIGNOR: &str = "range";
 
 /// A group member that uses the classic protocol.
-pub(super) struct Classic {
+pub(super) struct ClassicMember {
     member: Member,
     /// The member id, assigned by the coordinator.
     id: String,
     generation: i32,
 }
 
-impl Classic {
+impl ClassicMember {
     pub(super) fn new(member: Member) -> Self {
         Self {
             member,
@@ -42,19 +42,19 @@ impl Classic {
     /// Runs until the member disappears without leaving the group.
     pub(super) async fn run(mut self) {
         loop {
-            let client = self.member.setting.client.clone();
+            let client = self.member.context.client.clone();
             let group = self.member.protocol.group();
-            let Some((mut link, coordinator)) = client.coordinator_of(group).await else {
+            let Some((mut link, coordinator_epoch)) = client.coordinator_of(group).await else {
                 pause().await;
                 continue;
             };
             // Check the committed offsets before any member commits again.
             let _ = self.member.check_offsets(&mut link).await;
-            if self.generation < 0 && self.join(&mut link, coordinator).await.is_none() {
+            if self.generation < 0 && self.join(&mut link, coordinator_epoch).await.is_none() {
                 pause().await;
                 continue;
             }
-            while self.heartbeat(&mut link, coordinator).await == HeartbeatOutcome::Answered {
+            while self.heartbeat(&mut link, coordinator_epoch).await == HeartbeatOutcome::Accepted {
                 if random().is_multiple_of(2) {
                     let (id, generation) = (self.id.as_str(), self.generation);
                     let _ = self.member.commit(&mut link, id, generation).await;
@@ -71,8 +71,8 @@ impl Classic {
         }
     }
 
-    async fn heartbeat(&mut self, link: &mut Link, coordinator: i32) -> HeartbeatOutcome {
-        let sent_at = self.member.setting.age.get();
+    async fn heartbeat(&mut self, link: &mut Link, coordinator_epoch: i32) -> HeartbeatOutcome {
+        let sent_at = self.member.context.age.get();
         let request = HeartbeatRequest {
             group_id: self.member.protocol.group().to_owned(),
             generation_id: self.generation,
@@ -84,8 +84,8 @@ impl Classic {
         };
         match ErrorCode::from_i16(response.error_code) {
             ErrorCode::None => {
-                self.member.claim(coordinator, sent_at);
-                HeartbeatOutcome::Answered
+                self.member.claim(coordinator_epoch, sent_at);
+                HeartbeatOutcome::Accepted
             }
             code => self.handle_error(code),
         }
@@ -104,12 +104,12 @@ impl Classic {
             _ => return HeartbeatOutcome::NoResponse,
         }
         self.generation = -1;
-        self.member.gives_up();
+        self.member.give_up_partitions();
         HeartbeatOutcome::Fenced
     }
 
     /// Joins the group and receives an assignment.
-    async fn join(&mut self, link: &mut Link, coordinator: i32) -> Option<()> {
+    async fn join(&mut self, link: &mut Link, coordinator_epoch: i32) -> Option<()> {
         let time = Duration::from_millis(u64::from(REBALANCE_MS.unsigned_abs()));
         let joined = loop {
             let request = self.join_request();
@@ -124,7 +124,7 @@ impl Classic {
             }
         };
         self.id.clone_from(&joined.member_id);
-        let sent_at = self.member.setting.age.get();
+        let sent_at = self.member.context.age.get();
         let request = SyncGroupRequest {
             group_id: self.member.protocol.group().to_owned(),
             generation_id: joined.generation_id,
@@ -139,7 +139,7 @@ impl Classic {
             ErrorCode::None => {
                 self.generation = joined.generation_id;
                 self.member.owned = partitions_of(synced.assignment);
-                self.member.claim(coordinator, sent_at);
+                self.member.claim(coordinator_epoch, sent_at);
                 Some(())
             }
             code => {
@@ -158,7 +158,7 @@ impl Classic {
             protocol_type: "consumer".to_owned(),
             protocols: vec![JoinGroupRequestProtocol {
                 name: ASSIGNOR.to_owned(),
-                metadata: subscription(self.member.setting.topic),
+                metadata: subscription(self.member.context.topic),
             }],
             ..JoinGroupRequest::default()
         }
@@ -172,16 +172,16 @@ impl Classic {
         }
         let count = joined.members.len();
         let members = joined.members.iter().enumerate();
-        let shares = members.map(|(at, other)| {
-            let partitions = (0..member.setting.partitions).zip((0..count).cycle());
+        let assignments = members.map(|(at, other)| {
+            let partitions = (0..member.context.partitions).zip((0..count).cycle());
             let assigned = partitions.filter(|(_, to)| *to == at);
             let assigned: Vec<i32> = assigned.map(|(partition, _)| partition).collect();
             SyncGroupRequestAssignment {
                 member_id: other.member_id.clone(),
-                assignment: assignment(member.setting.topic, &assigned),
+                assignment: assignment(member.context.topic, &assigned),
             }
         });
-        shares.collect()
+        assignments.collect()
     }
 }
 
@@ -218,8 +218,8 @@ fn partitions_of(mut assignment: Bytes) -> BTreeSet<i32> {
         return BTreeSet::new();
     }
     assignment.advance(2 + 4);
-    let topic = usize::try_from(assignment.get_i16()).expect("a length is positive");
-    assignment.advance(topic);
+    let topic_len = usize::try_from(assignment.get_i16()).expect("a length is positive");
+    assignment.advance(topic_len);
     let count = assignment.get_i32();
     (0..count).map(|_| assignment.get_i32()).collect()
 }

@@ -12,13 +12,13 @@ use crate::brokers::client::{Link, pause};
 const HEARTBEAT: i16 = 1;
 
 /// A group member that uses the KIP-848 protocol.
-pub(super) struct Managed {
+pub(super) struct ManagedMember {
     member: Member,
     epoch: i32,
     topic: TopicId,
 }
 
-impl Managed {
+impl ManagedMember {
     pub(super) fn new(member: Member) -> Self {
         Self {
             member,
@@ -30,15 +30,16 @@ impl Managed {
     /// Runs until the member disappears without leaving the group.
     pub(super) async fn run(mut self) {
         loop {
-            let setting = self.member.setting.clone();
+            let context = self.member.context.clone();
             let group = self.member.protocol.group();
-            let Some((mut link, coordinator)) = setting.client.coordinator_of(group).await else {
+            let Some((mut link, coordinator_epoch)) = context.client.coordinator_of(group).await
+            else {
                 pause().await;
                 continue;
             };
             // Check the committed offsets before any member commits again.
             let _ = self.member.check_offsets(&mut link).await;
-            while self.beat(&mut link, coordinator).await == HeartbeatOutcome::Answered {
+            while self.heartbeat(&mut link, coordinator_epoch).await == HeartbeatOutcome::Accepted {
                 let id = self.member.id();
                 if random().is_multiple_of(2) {
                     let _ = self.member.commit(&mut link, &id, self.epoch).await;
@@ -56,9 +57,9 @@ impl Managed {
     }
 
     /// Sends a heartbeat with the member's full state.
-    async fn beat(&mut self, link: &mut Link, coordinator: i32) -> HeartbeatOutcome {
-        let setting = self.member.setting.clone();
-        let sent_at = setting.age.get();
+    async fn heartbeat(&mut self, link: &mut Link, coordinator_epoch: i32) -> HeartbeatOutcome {
+        let context = self.member.context.clone();
+        let sent_at = context.age.get();
         let owned = &self.member.owned;
         let owned = (!owned.is_empty()).then(|| ConsumerGroupHeartbeatRequestTopicPartitions {
             topic_id: self.topic,
@@ -69,7 +70,7 @@ impl Managed {
             member_id: self.member.id(),
             member_epoch: self.epoch,
             rebalance_timeout_ms: REBALANCE_MS,
-            subscribed_topic_names: Some(vec![setting.topic.to_owned()]),
+            subscribed_topic_names: Some(vec![context.topic.to_owned()]),
             topic_partitions: Some(owned.into_iter().collect()),
             ..ConsumerGroupHeartbeatRequest::default()
         };
@@ -83,7 +84,7 @@ impl Managed {
             | ErrorCode::GroupIdNotFound
             | ErrorCode::StaleMemberEpoch => {
                 self.epoch = 0;
-                self.member.gives_up();
+                self.member.give_up_partitions();
                 return HeartbeatOutcome::Fenced;
             }
             code => {
@@ -100,7 +101,7 @@ impl Managed {
             }
             self.member.owned = assigned;
         }
-        self.member.claim(coordinator, sent_at);
-        HeartbeatOutcome::Answered
+        self.member.claim(coordinator_epoch, sent_at);
+        HeartbeatOutcome::Accepted
     }
 }

@@ -13,12 +13,12 @@ use std::time::Duration;
 use millrace_runtime::{random, sleep};
 
 use super::client::{OFFSETS, pause};
+use super::context::ClientContext;
 use super::faults::Fault;
 use super::metadata_checker::MetadataChecker;
-use super::setting::ClientContext;
 use crate::trace::Violation;
-use classic::Classic;
-use managed::Managed;
+use classic::ClassicMember;
+use managed::ManagedMember;
 use offsets::Offsets;
 
 /// The session timeout.
@@ -63,7 +63,7 @@ impl Protocol {
 struct Claim {
     partitions: BTreeSet<i32>,
     /// The leader epoch of the coordinator's log, as far as the member knows it.
-    coordinator: i32,
+    coordinator_epoch: i32,
     confirmed_at: Duration,
 }
 
@@ -81,7 +81,7 @@ pub(super) struct Groups {
 struct DoubleOwnership {
     epoch: i32,
     at: Duration,
-    what: String,
+    description: String,
 }
 
 /// The time within which clients learn of a leader change, and members of a new coordinator's
@@ -90,7 +90,7 @@ const PROPAGATION_TIME: Duration = Duration::from_secs(5);
 
 /// A live group member.
 struct Member {
-    setting: ClientContext,
+    context: ClientContext,
     protocol: Protocol,
     number: u32,
     /// The partitions that it believes it owns.
@@ -100,7 +100,7 @@ struct Member {
 /// The outcome of a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HeartbeatOutcome {
-    Answered,
+    Accepted,
     /// The member must rejoin.
     Fenced,
     /// There was no response, or the broker is not the coordinator.
@@ -108,25 +108,25 @@ enum HeartbeatOutcome {
 }
 
 /// Runs one member after another, forever.
-pub(super) async fn run_members(setting: ClientContext, protocol: Protocol) {
+pub(super) async fn run_members(context: ClientContext, protocol: Protocol) {
     loop {
         let number = {
-            let mut members = setting.groups.members.borrow_mut();
+            let mut members = context.groups.members.borrow_mut();
             *members += 1;
             *members
         };
         let member = Member {
-            setting: setting.clone(),
+            context: context.clone(),
             protocol,
             number,
             owned: BTreeSet::new(),
         };
         match protocol {
-            Protocol::Classic => Classic::new(member).run().await,
-            Protocol::Managed => Managed::new(member).run().await,
+            Protocol::Classic => ClassicMember::new(member).run().await,
+            Protocol::Managed => ManagedMember::new(member).run().await,
         }
         // The member has disappeared without leaving the group.
-        setting.faults.borrow_mut().add(Fault::LostMember);
+        context.faults.borrow_mut().add(Fault::LostMember);
         pause().await;
     }
 }
@@ -138,7 +138,7 @@ impl Member {
 
     /// Decides whether the member disappears now. None does in the quiet phase.
     fn should_disappear(&self) -> bool {
-        !self.setting.is_quiet.get() && random().is_multiple_of(32)
+        !self.context.is_quiet.get() && random().is_multiple_of(32)
     }
 
     async fn pause() {
@@ -148,21 +148,21 @@ impl Member {
 
     /// Records the member's partitions, as confirmed by the coordinator of this epoch for a request
     /// sent at `sent_at`.
-    fn claim(&self, coordinator: i32, sent_at: Duration) {
+    fn claim(&self, coordinator_epoch: i32, sent_at: Duration) {
         let claim = Claim {
             partitions: self.owned.clone(),
-            coordinator,
+            coordinator_epoch,
             confirmed_at: sent_at,
         };
         tracing::trace!(number = self.number, ?claim, "a member reads");
-        let groups = &self.setting.groups;
-        groups.claim(self.protocol, self.number, claim, self.setting.age.get());
+        let groups = &self.context.groups;
+        groups.claim(self.protocol, self.number, claim, self.context.age.get());
     }
 
     /// Gives up all partitions.
-    fn gives_up(&mut self) {
+    fn give_up_partitions(&mut self) {
         self.owned.clear();
-        self.claim(0, self.setting.age.get());
+        self.claim(0, self.context.age.get());
     }
 }
 
@@ -170,23 +170,24 @@ impl Groups {
     fn claim(&self, protocol: Protocol, member: u32, claim: Claim, now: Duration) {
         let mut all_claims = self.claims.borrow_mut();
         let claims = all_claims.entry(protocol).or_default();
-        let is_sure = |claim: &Claim| claim.confirmed_at + LEASE > now;
+        let has_lease = |claim: &Claim| claim.confirmed_at + LEASE > now;
         for (other, other_claim) in claims.iter().filter(|(other, _)| **other != member) {
             let shared = other_claim
                 .partitions
                 .intersection(&claim.partitions)
                 .next();
-            let bind = other_claim.coordinator == claim.coordinator;
-            if let Some(shared) = shared.filter(|_| bind && is_sure(other_claim) && is_sure(&claim))
+            let is_same_epoch = other_claim.coordinator_epoch == claim.coordinator_epoch;
+            if let Some(shared) =
+                shared.filter(|_| is_same_epoch && has_lease(other_claim) && has_lease(&claim))
             {
                 let message = format!(
                     "members {other} and {member} of the {protocol:?} group both read partition {shared}: {other_claim:?} and {claim:?}"
                 );
-                let epoch = claim.coordinator;
+                let epoch = claim.coordinator_epoch;
                 let conflict = DoubleOwnership {
                     epoch,
                     at: now,
-                    what: message,
+                    description: message,
                 };
                 self.duplicates.borrow_mut().push(conflict);
             }
@@ -200,9 +201,9 @@ impl Groups {
     pub(super) fn check(&self, checker: &MetadataChecker) -> Result<(), Violation> {
         let duplicates = self.duplicates.borrow();
         let mut duplicates = duplicates.iter();
-        let bound = duplicates
+        let conflict = duplicates
             .find(|it| !checker.has_later_epoch(OFFSETS, it.epoch, it.at + PROPAGATION_TIME));
-        bound.map_or(Ok(()), |it| Err(Violation(it.what.clone())))
+        conflict.map_or(Ok(()), |it| Err(Violation(it.description.clone())))
     }
 
     /// Describes how the groups differ from the healthy state, in which each partition has exactly

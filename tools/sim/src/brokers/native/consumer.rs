@@ -11,8 +11,8 @@ use millrace_wire::{ConsumeOpen, ConsumeOpened, FrameReader, OffsetSpec, StreamK
 use super::{Leader, NativeLink, OpenStream, READ_LEN};
 use crate::brokers::client::pause;
 use crate::brokers::consumer::Position;
+use crate::brokers::context::ClientContext;
 use crate::brokers::ledger::RecordId;
-use crate::brokers::setting::ClientContext;
 use crate::trace::{Violation, ensure};
 
 /// The decompression limit in bytes.
@@ -20,7 +20,7 @@ const MAX_DECOMPRESSED_LEN: usize = 16 << 20;
 
 /// A native consumer that reports its records to the ledger.
 pub(in crate::brokers) struct NativeConsumer {
-    pub(in crate::brokers) setting: ClientContext,
+    pub(in crate::brokers) context: ClientContext,
     pub(in crate::brokers) partition: i32,
     /// The consumer's progress. It learns the high watermark when a stream opens and from the
     /// frames that arrive.
@@ -32,9 +32,9 @@ impl NativeConsumer {
     pub(in crate::brokers) async fn run(self) {
         let mut newest = 0;
         loop {
-            let client = &self.setting.client;
+            let client = &self.context.client;
             match client
-                .native_leader(self.setting.topic, self.partition)
+                .native_leader(self.context.topic, self.partition)
                 .await
             {
                 Some(Leader { link, log, epoch }) if epoch >= newest => {
@@ -62,7 +62,7 @@ impl NativeConsumer {
                     ..
                 } = opened.response;
                 if start.0 <= next {
-                    self.setting.note(Err(Violation(format!(
+                    self.context.note(Err(Violation(format!(
                         "a native consumer of partition {} cannot continue at {next} in \
                          {start}..{high_watermark}",
                         self.partition
@@ -79,9 +79,9 @@ impl NativeConsumer {
             response,
             send: _send,
         } = opened;
-        self.setting
+        self.context
             .ledger
-            .starts(self.partition, response.log_start.0);
+            .check_log_start(self.partition, response.log_start.0);
         self.position.set(Position {
             next: next.max(response.start.0),
             high_watermark: response.high_watermark.0,
@@ -92,8 +92,8 @@ impl NativeConsumer {
             if header.is_some()
                 && let Some(frame) = reader.take_frame()
             {
-                let result = self.take(log, &frame.concat());
-                self.setting.note(result);
+                let result = self.process_frame(log, &frame.concat());
+                self.context.note(result);
                 continue;
             }
             let chunk: Option<Bytes> = recv.read(READ_LEN).await.ok()?;
@@ -111,7 +111,7 @@ impl NativeConsumer {
         link.open(StreamKind::Consume, &open).await
     }
 
-    fn take(&self, log: LogId, frame: &[u8]) -> Result<(), Violation> {
+    fn process_frame(&self, log: LogId, frame: &[u8]) -> Result<(), Violation> {
         let frame = Frame::check_stored(frame, log.checksum_seed());
         let frame = frame.expect("the broker sends valid frames");
         let mut position = self.position.get();
@@ -130,10 +130,10 @@ impl NativeConsumer {
                 .expect("the batch can be decompressed");
             for record in records {
                 let record = record.expect("the broker returns valid records");
-                let sent = record.value.and_then(RecordId::parse);
-                let sent = sent.expect("the record was sent by a simulated producer");
-                let ledger = &self.setting.ledger;
-                ledger.read(self.partition, record.offset.0, sent);
+                let id = record.value.and_then(RecordId::parse);
+                let id = id.expect("the record was sent by a simulated producer");
+                let ledger = &self.context.ledger;
+                ledger.record_read(self.partition, record.offset.0, id);
             }
         }
         position.next = end;

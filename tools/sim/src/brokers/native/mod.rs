@@ -10,7 +10,7 @@ use std::time::Duration;
 use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId};
 use millrace_runtime::simulated::ProcessId;
 use millrace_runtime::simulated::network::{
-    Call, Connection, Incoming, Outgoing, ReadEnd, Transport, address, connect,
+    Call, Connection, Incoming, Outgoing, StreamReadError, Transport, address, connect,
 };
 use millrace_wire::{
     ChunkQueue, Message, MessageReader, Metadata, Request, Response, StreamKind, encode,
@@ -27,7 +27,7 @@ use super::machine::QUIC_PORT;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for connecting. A stopped broker does not reply at all.
-const CONNECTING: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The idle timeout after which either end closes a connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +56,7 @@ pub(super) struct Leader {
 
 impl NativeLink {
     /// Connects to any shard of a broker, or returns `None` on failure or timeout.
-    pub(super) async fn to(broker: BrokerId) -> Option<Self> {
+    pub(super) async fn connect(broker: BrokerId) -> Option<Self> {
         let to = SocketAddr::new(address(ProcessId(broker.0)), QUIC_PORT);
         let call = Call {
             to,
@@ -66,7 +66,7 @@ impl NativeLink {
             timeout: IDLE_TIMEOUT,
         };
         let connecting = async { connect(call).await.ok() };
-        with_timeout(CONNECTING, connecting).await.map(Self)
+        with_timeout(CONNECT_TIMEOUT, connecting).await.map(Self)
     }
 
     /// Sends a request and waits for the response. `None` means that there was none, and the
@@ -145,10 +145,10 @@ async fn read_response<A: Message>(
         }
         match recv.read(READ_LEN).await {
             Ok(chunk) => reader.push(chunk?),
-            Err(ReadEnd::Reset(code)) => {
+            Err(StreamReadError::Reset(code)) => {
                 return Some((Err(reset_error(code)), ChunkQueue::default()));
             }
-            Err(ReadEnd::Lost(_)) => return None,
+            Err(StreamReadError::Lost(_)) => return None,
         }
     }
 }
@@ -156,7 +156,7 @@ async fn read_response<A: Message>(
 impl Client {
     /// Opens a native connection to a random broker.
     pub(super) async fn any_native(&self) -> Option<NativeLink> {
-        NativeLink::to(self.random_broker()).await
+        NativeLink::connect(self.random_broker()).await
     }
 
     /// Sends a request to a random broker. An error response is returned as `None`.
@@ -192,7 +192,7 @@ impl Client {
             topic: topic_metadata.id,
             partition: PartitionId(u32::try_from(partition).unwrap_or(0)),
         };
-        let link = NativeLink::to(broker).await?;
+        let link = NativeLink::connect(broker).await?;
         Some(Leader { link, log, epoch })
     }
 }

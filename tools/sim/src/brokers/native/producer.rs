@@ -13,17 +13,17 @@ use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, Request, Respon
 
 use super::{Leader, NativeLink, OpenStream, READ_LEN};
 use crate::brokers::client::{NoResponse, pause, with_timeout};
+use crate::brokers::context::ClientContext;
 use crate::brokers::ledger::RecordId;
 use crate::brokers::producer::batch_of;
 use crate::brokers::profile::MAX_LAG_MS;
-use crate::brokers::setting::ClientContext;
 use crate::trace::Violation;
 
 /// The maximum number of frames in flight.
 const MAX_IN_FLIGHT: usize = 5;
 
 /// The maximum number of records in a batch.
-const RECORDS: u64 = 3;
+const MAX_BATCH_RECORDS: u64 = 3;
 
 /// An upper bound on the response time on an intact connection, under any fault. A stream has no
 /// request timeout, so a stalled follower delays the response.
@@ -38,7 +38,7 @@ struct Batch {
 
 /// An idempotent native producer for one partition.
 pub(in crate::brokers) struct NativeProducer {
-    pub(in crate::brokers) setting: ClientContext,
+    pub(in crate::brokers) context: ClientContext,
     pub(in crate::brokers) number: u32,
     pub(in crate::brokers) partition: i32,
 }
@@ -48,16 +48,16 @@ impl NativeProducer {
     pub(in crate::brokers) async fn run(self) {
         let stamp = self.init_producer_id().await;
         let (mut waiting, mut next, mut newest) = (VecDeque::new(), 0, 0);
-        while !self.setting.is_quiet.get() || !waiting.is_empty() {
-            let client = &self.setting.client;
+        while !self.context.is_quiet.get() || !waiting.is_empty() {
+            let client = &self.context.client;
             match client
-                .native_leader(self.setting.topic, self.partition)
+                .native_leader(self.context.topic, self.partition)
                 .await
             {
                 Some(Leader { link, log, epoch }) if epoch >= newest => {
                     newest = epoch;
                     let observed_epoch = i32::try_from(epoch).unwrap_or(i32::MAX);
-                    self.setting
+                    self.context
                         .ledger
                         .record_leader_epoch(self.partition, observed_epoch);
                     self.produce(link, log, stamp, &mut waiting, &mut next)
@@ -71,10 +71,10 @@ impl NativeProducer {
 
     async fn init_producer_id(&self) -> (ProducerId, ProducerEpoch) {
         loop {
-            let client = &self.setting.client;
+            let client = &self.context.client;
             match client.call_native(&Request::InitProducerId).await {
                 Some(Response::ProducerId { id, epoch }) => {
-                    client.metadata_checker.producer_id(id.0);
+                    client.metadata_checker.check_producer_id(id.0);
                     return (id, epoch);
                 }
                 Some(other) => panic!("expected a producer id, got {other:?}"),
@@ -104,10 +104,10 @@ impl NativeProducer {
         loop {
             while sent < MAX_IN_FLIGHT {
                 if sent == waiting.len() {
-                    if self.setting.is_quiet.get() {
+                    if self.context.is_quiet.get() {
                         break;
                     }
-                    let count = 1 + random() % RECORDS;
+                    let count = 1 + random() % MAX_BATCH_RECORDS;
                     waiting.push_back(Batch {
                         first: *next,
                         count,
@@ -129,14 +129,14 @@ impl NativeProducer {
                 let read = async { Some(recv.read(READ_LEN).await) };
                 let Some(read) = with_timeout(RESPONSE_TIMEOUT, read).await else {
                     let client_name = "a native producer";
-                    self.setting.on_timeout(NoResponse::TimedOut, client_name);
+                    self.context.on_timeout(NoResponse::TimedOut, client_name);
                     return None;
                 };
                 acks.push(read.ok()??);
             };
             sent -= 1;
             self.handle_result(ack.error(), ack.base_offset.0, waiting)?;
-            let max_ms = self.setting.max_pause_ms;
+            let max_ms = self.context.max_pause_ms;
             sleep(Duration::from_millis(random() % max_ms)).await;
         }
     }
@@ -149,7 +149,7 @@ impl NativeProducer {
         waiting: &mut VecDeque<Batch>,
     ) -> Option<()> {
         let Self {
-            setting,
+            context,
             number,
             partition,
         } = self;
@@ -159,14 +159,14 @@ impl NativeProducer {
                     .pop_front()
                     .expect("each acknowledgement belongs to a batch");
                 for (offset, sent) in (base..).zip(self.records(batch)) {
-                    setting.ledger.acknowledged(*partition, sent, Some(offset));
+                    context.ledger.record_ack(*partition, sent, Some(offset));
                 }
                 Some(())
             }
             code => {
                 tracing::debug!(number, partition, ?code, "a native batch was rejected");
                 if !code.is_retriable() {
-                    setting.note(Err(Violation(format!(
+                    context.note(Err(Violation(format!(
                         "native producer {number} of partition {partition} got a fatal error: {code:?}"
                     ))));
                 }
@@ -192,7 +192,7 @@ impl NativeProducer {
             ..BatchSpec::default()
         };
         let mut frame = BytesMut::new();
-        let mut builder = batch_of(&self.setting, self.records(batch));
+        let mut builder = batch_of(&self.context, self.records(batch));
         builder
             .build_frame(log, &spec, &mut frame)
             .expect("there are records");

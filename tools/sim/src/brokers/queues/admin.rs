@@ -17,8 +17,8 @@ use super::{
     BACKOFF_MS, DEAD_LETTERS, DELIVERY_LIMIT, GROUP, LOCK_MS, PARTITIONS, Queue, sleep_ms,
 };
 use crate::brokers::client::{Client, CoordinatorType, retry};
+use crate::brokers::context::TOPIC;
 use crate::brokers::requests::{self, Resource};
-use crate::brokers::setting::TOPIC;
 use crate::brokers::topics::try_create;
 use crate::trace::Violation;
 
@@ -55,7 +55,7 @@ async fn configure(client: &Client) -> Option<()> {
         ("errors.deadletterqueue.copy.record.enable", "true"),
     ];
     let request = requests::alter_configs(Resource::Group, GROUP, &settings);
-    let response = client.any().await?.call(1, request).await?;
+    let response = client.connect_to_any().await?.call(1, request).await?;
     tracing::debug!(?response, "configured the group");
     (response.responses.first()?.error_code == 0).then_some(())
 }
@@ -63,7 +63,7 @@ async fn configure(client: &Client) -> Option<()> {
 /// Reports the position of the consumers' group to the checker, forever.
 pub(super) async fn watch_start(queue: Rc<Queue>) {
     loop {
-        if let Some(described) = describe(&queue.setting.client, queue.partition, GROUP).await
+        if let Some(described) = describe(&queue.context.client, queue.partition, GROUP).await
             && let Ok(start) = u64::try_from(described.start_offset)
         {
             let position = Position {
@@ -71,7 +71,7 @@ pub(super) async fn watch_start(queue: Rc<Queue>) {
                 start,
                 lag: described.lag,
             };
-            queue.note(queue.deliveries.borrow_mut().described(position));
+            queue.note(queue.deliveries.borrow_mut().check_position(position));
         }
         sleep_ms(random() % 500).await;
     }
@@ -80,7 +80,7 @@ pub(super) async fn watch_start(queue: Rc<Queue>) {
 /// Gives another group a start offset, then resets, deletes or recreates it during the faults.
 /// Afterwards the group must not have its old state.
 pub(super) async fn reset_group(queue: Rc<Queue>) {
-    let is_quiet = || queue.setting.is_quiet.get();
+    let is_quiet = || queue.context.is_quiet.get();
     let has_records = || queue.schedule.borrow().end().cast_signed() >= OLD_START;
     retry(async || (has_records() || is_quiet()).then_some(())).await;
     if !has_records() {
@@ -89,20 +89,20 @@ pub(super) async fn reset_group(queue: Rc<Queue>) {
     let (group, expected) = retry(async || {
         // A failed request may still take effect, so only the last step is retried in one group.
         let group = format!("reset-{}", random());
-        alter(&queue.setting.client, queue.partition, &group, OLD_START).await?;
+        alter(&queue.context.client, queue.partition, &group, OLD_START).await?;
         sleep_ms(random() % if is_quiet() { 1 } else { 3_000 }).await;
         match random() % 3 {
             0 => {
-                retry(async || delete(&queue.setting.client, &group).await).await;
+                retry(async || delete(&queue.context.client, &group).await).await;
                 return Some((group, -1));
             }
-            1 => delete(&queue.setting.client, &group)
+            1 => delete(&queue.context.client, &group)
                 .await
                 .filter(|code| *code == ErrorCode::None)
                 .map(drop)?,
             _ => {}
         }
-        retry(async || alter(&queue.setting.client, queue.partition, &group, NEW_START).await)
+        retry(async || alter(&queue.context.client, queue.partition, &group, NEW_START).await)
             .await;
         Some((group, NEW_START))
     })
@@ -111,7 +111,7 @@ pub(super) async fn reset_group(queue: Rc<Queue>) {
     // Replaced leaders need a moment to learn of their successors.
     sleep_ms(2_000).await;
     let described =
-        retry(async || describe(&queue.setting.client, queue.partition, &group).await).await;
+        retry(async || describe(&queue.context.client, queue.partition, &group).await).await;
     if described.start_offset != expected {
         queue.note(Err(Violation(format!(
             "{group} should start at {expected}: {described:?}"
@@ -127,7 +127,7 @@ async fn call<R: Call<Response: Debug>>(
 ) -> Option<R::Response> {
     let mut link = client.coordinator(CoordinatorType::Group, group).await?;
     let response = link.call(version, request).await;
-    tracing::debug!(group, to = %link.to(), ?response, "asked a coordinator");
+    tracing::debug!(group, to = %link.address(), ?response, "asked a coordinator");
     response
 }
 

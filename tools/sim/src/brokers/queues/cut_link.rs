@@ -8,7 +8,7 @@ use millrace_kafka::ShareGroupHeartbeatRequest;
 use super::admin;
 use crate::brokers::client::{Client, CoordinatorType, retry};
 use crate::brokers::faults::Fault;
-use crate::brokers::history::{HEAL, History, Summary};
+use crate::brokers::history::{HEAL_TIMEOUT, History, Summary};
 use crate::brokers::requests;
 use crate::brokers::topics::create;
 use crate::trace::Violation;
@@ -31,17 +31,17 @@ impl History {
     pub(super) fn cut_links(&self) -> Result<Summary, Violation> {
         for (a, b) in [(0, 1), (0, 2), (1, 2)] {
             let topic = format!("cut-{a}-{b}");
-            let (client, name) = (self.setting.client.clone(), topic.clone());
+            let (client, name) = (self.context.client.clone(), topic.clone());
             let created =
                 self.client(async move { create(&client, &name, PARTITIONS, 3, &[]).await });
             self.wait_for(
                 &created,
-                self.world.age() + HEAL,
+                self.world.age() + HEAL_TIMEOUT,
                 "the topic was not created",
             )?;
             self.advance(Duration::from_secs(1))?;
             let (a, b) = (self.machines[a].process, self.machines[b].process);
-            self.setting.faults.borrow_mut().add(Fault::Cut);
+            self.context.faults.borrow_mut().add(Fault::Cut);
             self.world.cut(a, b);
             self.world.cut(b, a);
             self.advance(SETTLE_TIME)?;
@@ -49,7 +49,7 @@ impl History {
             for group in [format!("{topic}-a"), format!("{topic}-b")] {
                 let stalled = format!("group {group} is stalled");
                 let done =
-                    self.client(use_group(self.setting.client.clone(), group, topic.clone()));
+                    self.client(use_group(self.context.client.clone(), group, topic.clone()));
                 self.wait_for(&done, self.world.age() + TIMEOUT, &stalled)?;
             }
             self.world.heal_network();

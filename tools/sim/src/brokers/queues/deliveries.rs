@@ -131,7 +131,7 @@ impl Deliveries {
     }
 
     /// Checks a position. One from a replaced leader is ignored.
-    pub(super) fn described(&mut self, new: Position) -> Result<(), Violation> {
+    pub(super) fn check_position(&mut self, new: Position) -> Result<(), Violation> {
         if new.epoch >= self.position.epoch {
             let old = std::mem::replace(&mut self.position, new);
             ensure!(

@@ -7,14 +7,14 @@ use millrace_model::{BrokerId, Companion, LogId};
 use millrace_replication::cluster::Partition;
 use millrace_storage::disk::memory::Operation;
 
+use crate::brokers::context::TOPIC;
 use crate::brokers::faults::Fault;
 use crate::brokers::history::{CHECK_INTERVAL, History};
 use crate::brokers::nemesis::Nemesis;
-use crate::brokers::setting::TOPIC;
 use crate::trace::{Violation, ensure};
 
 /// The timeout for each step.
-const STEP: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether the history of this seed has the scripted fault instead of random ones.
 pub(in crate::brokers) fn fails_a_companion(seed: u64) -> bool {
@@ -34,7 +34,7 @@ impl History {
         let successor = state.replicas.iter().find(|id| **id != leader);
         let successor = *successor.expect("there are three replicas");
         // First the follower that would lead next, then the leader.
-        self.eject(successor, log.companion(kind))?;
+        self.fail_log(successor, log.companion(kind))?;
         nemesis.inject(&self.world, Fault::Kill, self.machine(leader));
         self.await_partition("no other replica leads", |it| {
             it.leader.is_some_and(|id| id != leader)
@@ -44,7 +44,7 @@ impl History {
             elected != Some(successor),
             "broker {successor} leads without its {kind:?} log"
         );
-        nemesis.end(&self.world);
+        nemesis.heal_all(&self.world);
         self.restart_failed(nemesis)?;
         self.await_partition("the ISR does not recover", |it| it.in_sync.len() == 3)?;
         let leader = self
@@ -52,12 +52,12 @@ impl History {
             .1
             .leader
             .expect("all replicas are in sync");
-        self.eject(leader, log.companion(kind))
+        self.fail_log(leader, log.companion(kind))
     }
 
     /// Fails a log on a broker, and checks that the broker leaves the ISR and does not return.
-    fn eject(&self, broker: BrokerId, log: LogId) -> Result<(), Violation> {
-        self.setting
+    fn fail_log(&self, broker: BrokerId, log: LogId) -> Result<(), Violation> {
+        self.context
             .faults
             .borrow_mut()
             .add(Fault::FailingCompanion);
@@ -77,12 +77,16 @@ impl History {
 
     fn await_partition(
         &self,
-        or: &str,
+        failure: &str,
         condition: impl Fn(&Partition) -> bool,
     ) -> Result<(), Violation> {
-        let end = self.world.age() + STEP;
+        let end = self.world.age() + STEP_TIMEOUT;
         while !condition(&self.first_partition().1) {
-            ensure!(self.world.age() < end, "{or}: {:?}", self.first_partition());
+            ensure!(
+                self.world.age() < end,
+                "{failure}: {:?}",
+                self.first_partition()
+            );
             self.advance(CHECK_INTERVAL)?;
         }
         Ok(())

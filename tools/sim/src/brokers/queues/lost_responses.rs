@@ -7,7 +7,7 @@ use millrace_engine::simulated::LETTERS_COMMITTED;
 
 use super::PARTITIONS;
 use crate::brokers::faults::Fault;
-use crate::brokers::history::{CHECK_INTERVAL, HEAL, History};
+use crate::brokers::history::{CHECK_INTERVAL, HEAL_TIMEOUT, History};
 use crate::brokers::nemesis::Nemesis;
 use crate::trace::{Violation, ensure};
 
@@ -26,13 +26,13 @@ impl History {
         let leader = self.machine(leader.expect("no fault has occurred"));
         nemesis.inject(&self.world, Fault::Kill, leader);
         self.advance(Duration::from_secs(3))?;
-        nemesis.end(&self.world);
+        nemesis.heal_all(&self.world);
         self.delay_responses(1)
     }
 
     fn delay_responses(&self, count: i32) -> Result<(), Violation> {
         self.world.set_fault_point(LETTERS_COMMITTED, Some(DELAY));
-        let end = self.world.age() + HEAL;
+        let end = self.world.age() + HEAL_TIMEOUT;
         for _ in 0..count {
             while self.world.take_fault_point_hit().is_none() {
                 ensure!(self.world.age() < end, "no dead letter is written");

@@ -21,11 +21,11 @@ use millrace_model::TopicId;
 use millrace_runtime::simulated::{Outcome, ProcessId};
 use millrace_runtime::{sleep, wall};
 
+use super::context::{ClientContext, TOPIC};
 use super::faults::Fault;
-use super::history::{CHECK_INTERVAL, HEAL, History, Summary};
+use super::history::{CHECK_INTERVAL, HEAL_TIMEOUT, History, Summary};
 use super::nemesis::{Nemesis, START_WALL_TIME};
 use super::operator::Operator;
-use super::setting::{ClientContext, TOPIC};
 use super::transient_topics;
 use crate::brokers::client::retry;
 use crate::brokers::topics::try_delete;
@@ -65,7 +65,7 @@ const EXTRA_FAULTS: [Fault; 5] = [
 
 /// One partition of the topic, with its checkers.
 struct Queue {
-    setting: ClientContext,
+    context: ClientContext,
     topic: TopicId,
     partition: i32,
     has_delays: bool,
@@ -77,7 +77,7 @@ impl Queue {
     fn note(&self, result: Result<(), Violation>) {
         let with_partition =
             |it: Violation| Violation(format!("partition {}: {}", self.partition, it.0));
-        self.setting.note(result.map_err(with_partition));
+        self.context.note(result.map_err(with_partition));
     }
 
     /// Returns a description of work that remains.
@@ -118,30 +118,30 @@ impl History {
         if cuts_links(seed) {
             return self.cut_links();
         }
-        let mut working = Vec::new();
+        let mut tasks = Vec::new();
         for queue in &queues {
-            working.push(self.timed_client(records::produce(Rc::clone(queue))));
-            working.push(self.timed_client(admin::reset_group(Rc::clone(queue))));
+            tasks.push(self.timed_client(records::produce(Rc::clone(queue))));
+            tasks.push(self.timed_client(admin::reset_group(Rc::clone(queue))));
             self.timed_client(records::read(Rc::clone(queue)));
             self.timed_client(admin::watch_start(Rc::clone(queue)));
             for _ in 0..WORKERS_PER_PARTITION {
                 self.timed_client(worker::run(Rc::clone(queue)));
             }
         }
-        self.timed_client(worker::join(self.setting.clone()));
+        self.timed_client(worker::join(self.context.clone()));
         self.timed_client(records::read_dead_letters(queues.clone()));
         match fails_a_companion(seed) {
             true => self.fail_companion(&mut nemesis, random)?,
             false if loses_responses(seed) => self.lose_responses(&mut nemesis)?,
             false => self.inject_queue_faults(&mut nemesis, random)?,
         }
-        nemesis.end(&self.world);
-        self.setting.is_quiet.set(true);
-        let end = self.world.age() + HEAL;
+        nemesis.heal_all(&self.world);
+        self.context.is_quiet.set(true);
+        let end = self.world.age() + HEAL_TIMEOUT;
         self.drain(&mut nemesis, end, || {
-            let at_work = working.iter().position(|it| !it.has_result());
-            let at_work = at_work.map(|client| format!("client {client} has not finished"));
-            at_work.or_else(|| queues.iter().find_map(|it| it.unfinished()))
+            let pending = tasks.iter().position(|it| !it.has_result());
+            let pending = pending.map(|client| format!("client {client} has not finished"));
+            pending.or_else(|| queues.iter().find_map(|it| it.unfinished()))
         })?;
         self.wait_for_replicas(&mut nemesis, end)?;
         for queue in &queues {
@@ -163,7 +163,7 @@ impl History {
                 .map(|it| it.deliveries.borrow().confirmed())
                 .sum(),
             transactions: 0,
-            faults: self.setting.faults.borrow().clone(),
+            faults: self.context.faults.borrow().clone(),
         }
     }
 
@@ -185,10 +185,10 @@ impl History {
                 machine.start(&self.world);
             }
         }
-        let created = self.client(admin::create(self.setting.client.clone(), has_delays));
-        let topic = self.wait_for(&created, HEAL, "the queue was not created")?;
+        let created = self.client(admin::create(self.context.client.clone(), has_delays));
+        let topic = self.wait_for(&created, HEAL_TIMEOUT, "the queue was not created")?;
         let queue = |partition| Queue {
-            setting: self.setting.clone(),
+            context: self.context.clone(),
             topic,
             partition,
             has_delays,
@@ -207,7 +207,7 @@ impl History {
         if random.u8(..3) == 0 {
             nemesis.inject_into_random(&self.world, Fault::AddedBroker);
             let operator = Operator {
-                setting: self.setting.clone(),
+                context: self.context.clone(),
                 decommissioning: None,
             };
             self.client(operator.move_replicas());
@@ -239,7 +239,7 @@ impl History {
         while let Some(description) = unfinished() {
             ensure!(
                 self.world.age() < end,
-                "{HEAL:?} after the last fault, {description}"
+                "{HEAL_TIMEOUT:?} after the last fault, {description}"
             );
             nemesis.heal_due(&self.world);
             self.advance(5 * CHECK_INTERVAL)?;
@@ -250,7 +250,7 @@ impl History {
 
     /// Deletes the topic under its clients, and checks that all its logs are removed.
     fn delete_queues(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
-        let client = self.setting.client.clone();
+        let client = self.context.client.clone();
         let deleted = self.client(retry(async move || try_delete(&client, TOPIC).await));
         self.wait_for(&deleted, end, "the topic was not deleted")?;
         self.advance(5 * CHECK_INTERVAL)?;

@@ -14,10 +14,10 @@ use millrace_runtime::random;
 
 use super::{DEAD_LETTERS, Queue, now_ms, sleep_ms};
 use crate::brokers::client::{Client, Link, PRODUCE, pause, retry};
+use crate::brokers::context::TOPIC;
 use crate::brokers::fetched::{FETCH, FetchParams, IsolationLevel, next_batch, partition_of};
 use crate::brokers::producer::Producer;
 use crate::brokers::requests;
-use crate::brokers::setting::TOPIC;
 use crate::trace::Violation;
 
 const MAX_DELAY_MS: u64 = 2_000;
@@ -62,16 +62,16 @@ pub(super) fn decode(mut batches: Bytes) -> Vec<Record> {
 
 /// Sends one batch at a time until the quiet phase. Some batches are sent again after a success.
 pub(super) async fn produce(queue: Rc<Queue>) {
-    let (setting, partition) = (&queue.setting, queue.partition);
+    let (context, partition) = (&queue.context, queue.partition);
     let producer = Producer {
-        setting: setting.clone(),
+        context: context.clone(),
         number: 0,
         partition,
         is_idempotent: true,
     };
     let (id, epoch) = producer.init_producer_id().await;
     let (mut link, mut base_sequence) = (None, Sequence(0));
-    while !setting.is_quiet.get() {
+    while !context.is_quiet.get() {
         let (numbers, batch) = build(
             &queue,
             ProducerStamp {
@@ -81,11 +81,11 @@ pub(super) async fn produce(queue: Rc<Queue>) {
             },
         );
         base_sequence = base_sequence.plus(numbers.len() as u32);
-        let request = requests::produce(setting.topic, [partition], batch);
+        let request = requests::produce(context.topic, [partition], batch);
         for _ in 0..=u8::from(random().is_multiple_of(8)) {
             let base = retry(async || send(&queue, &mut link, &request).await).await;
             for (ticket, number) in (base..).zip(&numbers) {
-                queue.note(queue.schedule.borrow_mut().ticket(*number, ticket));
+                queue.note(queue.schedule.borrow_mut().check_ticket(*number, ticket));
             }
             sleep_ms(random() % 150).await;
         }
@@ -137,7 +137,7 @@ async fn send(
 ) -> Option<u64> {
     let mut link = match cached_link.take() {
         Some(link) => link,
-        None => queue.setting.client.leader(TOPIC, queue.partition).await?.0,
+        None => queue.context.client.leader(TOPIC, queue.partition).await?.0,
     };
     let response = link.call(PRODUCE, request.clone()).await?;
     let outcome = &response.responses[0].partition_responses[0];
@@ -159,11 +159,11 @@ pub(super) async fn read(queue: Rc<Queue>) {
             true => record.headers["millrace-ticket"],
             false => record.offset,
         };
-        queue.note(schedule.received(record.number, record.offset, now_ms()));
-        queue.note(schedule.ticket(record.number, ticket));
-        queue.note(schedule.read(record.number, record.offset));
+        queue.note(schedule.check_received(record.number, record.offset, now_ms()));
+        queue.note(schedule.check_ticket(record.number, ticket));
+        queue.note(schedule.check_next(record.number, record.offset));
     };
-    follow(&queue.setting.client, TOPIC, queue.partition, check).await;
+    follow(&queue.context.client, TOPIC, queue.partition, check).await;
 }
 
 pub(super) async fn read_dead_letters(queues: Vec<Rc<Queue>>) {
@@ -174,12 +174,12 @@ pub(super) async fn read_dead_letters(queues: Vec<Rc<Queue>>) {
             queue
                 .schedule
                 .borrow_mut()
-                .received(letter.number, offset, now_ms()),
+                .check_received(letter.number, offset, now_ms()),
         );
         let count = header("delivery.count") as i16;
         queue.note(queue.deliveries.borrow_mut().dead_letter(offset, count));
     };
-    follow(&queues[0].setting.client, DEAD_LETTERS, 0, check).await;
+    follow(&queues[0].context.client, DEAD_LETTERS, 0, check).await;
 }
 
 /// Passes each record of a partition to `check`, forever.
@@ -192,7 +192,7 @@ async fn follow(client: &Client, topic: &'static str, partition: i32, check: imp
                 topic,
                 partition,
                 from,
-                view: IsolationLevel::All,
+                isolation_level: IsolationLevel::Uncommitted,
                 leader_epoch,
                 max_bytes: 1 << 20,
                 wait: FETCH_WAIT,

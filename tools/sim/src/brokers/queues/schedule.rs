@@ -30,7 +30,7 @@ impl Schedule {
     }
 
     /// Checks a ticket from a Produce response or a record header against all earlier ones.
-    pub(super) fn ticket(&mut self, number: usize, ticket: u64) -> Result<(), Violation> {
+    pub(super) fn check_ticket(&mut self, number: usize, ticket: u64) -> Result<(), Violation> {
         let recorded = *self.sent[number].ticket.get_or_insert(ticket);
         ensure!(
             recorded == ticket,
@@ -40,7 +40,7 @@ impl Schedule {
     }
 
     /// Checks a record that any consumer has received.
-    pub(super) fn received(
+    pub(super) fn check_received(
         &mut self,
         number: usize,
         offset: u64,
@@ -61,7 +61,7 @@ impl Schedule {
     }
 
     /// Checks the next record of the sequential reader.
-    pub(super) fn read(&mut self, number: usize, offset: u64) -> Result<(), Violation> {
+    pub(super) fn check_next(&mut self, number: usize, offset: u64) -> Result<(), Violation> {
         ensure!(offset == self.end(), "offset {} is missing", self.end());
         self.visible.push(number);
         if self.sent[number].due_ms.is_none() {

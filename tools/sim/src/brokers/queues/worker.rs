@@ -16,8 +16,8 @@ use super::deliveries::{Delivery, Verdict};
 use super::records::decode;
 use super::{GROUP, LOCK_MS, Queue, now_ms, sleep_ms};
 use crate::brokers::client::{CoordinatorType, Link, pause, retry};
+use crate::brokers::context::{ClientContext, TOPIC};
 use crate::brokers::requests;
-use crate::brokers::setting::{ClientContext, TOPIC};
 use crate::brokers::watcher::{EARLIEST, offset_at};
 use crate::trace::Violation;
 
@@ -27,9 +27,9 @@ const FETCH_WAIT: Duration = Duration::from_millis(500);
 
 /// Joins the group until it has an assignment, which initializes its state. Leaders do not check
 /// membership, so the consumers need no heartbeats.
-pub(super) async fn join(setting: ClientContext) {
+pub(super) async fn join(context: ClientContext) {
     retry(async || {
-        let mut link = setting
+        let mut link = context
             .client
             .coordinator(CoordinatorType::Group, GROUP)
             .await?;
@@ -43,7 +43,7 @@ pub(super) async fn join(setting: ClientContext) {
 pub(super) async fn run(queue: Rc<Queue>) {
     loop {
         let (link, leader_epoch) =
-            retry(async || queue.setting.client.leader(TOPIC, queue.partition).await).await;
+            retry(async || queue.context.client.leader(TOPIC, queue.partition).await).await;
         let mut session = Session {
             queue: &queue,
             link,
@@ -111,7 +111,7 @@ impl Session<'_> {
             .pop()
             .and_then(|mut it| it.partitions.pop())
             .unwrap_or_default();
-        tracing::debug!(at = now_ms(), to = %self.link.to(), self.queue.partition, response.error_code, data.error_code, ?data.acquired_records, "fetched");
+        tracing::debug!(at = now_ms(), to = %self.link.address(), self.queue.partition, response.error_code, data.error_code, ?data.acquired_records, "fetched");
         (response.error_code == 0 && data.error_code == 0)
             .then(|| self.deliveries(data, requested_ms))
     }
@@ -131,7 +131,7 @@ impl Session<'_> {
             for offset in range.first_offset.unsigned_abs()..=range.last_offset.unsigned_abs() {
                 self.queue
                     .note(match records.iter().find(|it| it.offset == offset) {
-                        Some(record) => self.queue.schedule.borrow_mut().received(
+                        Some(record) => self.queue.schedule.borrow_mut().check_received(
                             record.number,
                             offset,
                             now_ms(),
@@ -147,8 +147,8 @@ impl Session<'_> {
     }
 
     async fn process(&mut self, acquired: &mut [(u64, Delivery)]) -> Option<()> {
-        let setting = &self.queue.setting;
-        let one_in = |count| !setting.is_quiet.get() && random().is_multiple_of(count);
+        let context = &self.queue.context;
+        let one_in = |count| !context.is_quiet.get() && random().is_multiple_of(count);
         sleep_ms(random() % if one_in(30) { 2 * LOCK_MS } else { 60 }).await;
         let held_ms = now_ms();
         self.verify_epoch().await?;
@@ -169,7 +169,7 @@ impl Session<'_> {
             delivery.confirmed_ms = Some(confirmed_ms);
         }
         if one_in(60) {
-            setting.fault_target.set(Some(self.link.to()));
+            context.fault_target.set(Some(self.link.address()));
         }
         Some(())
     }

@@ -13,10 +13,10 @@ use millrace_runtime::simulated::{Outcome, ShardId, World, counts};
 
 use super::{Measurement, Shape};
 use crate::brokers::client::{Client, Link};
+use crate::brokers::context::TOPIC;
 use crate::brokers::machine::Machine;
 use crate::brokers::requests::{self, Resource};
 use crate::brokers::scripted::{CLIENT, machines};
-use crate::brokers::setting::TOPIC;
 use crate::brokers::topics::{create, try_delete};
 
 const SEED: u64 = 2;
@@ -54,7 +54,7 @@ impl Cluster {
             shape,
         };
         (cluster.machines.iter()).for_each(|it| it.start(&cluster.world));
-        cluster.until_in_sync(0);
+        cluster.wait_until_in_sync(0);
         cluster.world.run_for(10 * STEP);
         cluster
     }
@@ -149,7 +149,7 @@ impl Cluster {
             let mut pairs = before.iter().zip(self.partitions());
             pairs.all(|(old, new)| !new.state.replicas.contains(&old.state.replicas[1]))
         });
-        self.until_in_sync(end);
+        self.wait_until_in_sync(end);
     }
 
     /// Cuts the last broker off, and waits until it is in no ISR.
@@ -167,7 +167,7 @@ impl Cluster {
 
     pub(super) fn reconnect(&self, end: usize) {
         self.world.heal_network();
-        self.until_in_sync(end);
+        self.wait_until_in_sync(end);
     }
 
     pub(super) fn restart(&self, end: usize) {
@@ -180,11 +180,11 @@ impl Cluster {
             machines.iter().filter(stopped).count() == machines.len()
         });
         machines.iter().for_each(|it| it.start(&self.world));
-        self.until_in_sync(end);
+        self.wait_until_in_sync(end);
     }
 
     /// Waits until all replicas are in sync and end at `end`.
-    fn until_in_sync(&self, end: usize) {
+    fn wait_until_in_sync(&self, end: usize) {
         let is_ready = |machine: &Rc<Machine>| {
             let is_complete = |it: &ReplicaView| {
                 // The only replica of a partition is opened on first use.

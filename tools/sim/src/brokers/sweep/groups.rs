@@ -16,9 +16,9 @@ use super::Shape;
 use super::cluster::{Cluster, call, connect};
 use crate::brokers::client::{CoordinatorType, Link, pause};
 use crate::brokers::committer::OFFSET_COMMIT;
+use crate::brokers::context::TOPIC;
 use crate::brokers::groups::classic::{JOIN_GROUP, SYNC_GROUP, assignment, subscription};
 use crate::brokers::requests;
-use crate::brokers::setting::TOPIC;
 
 const GROUP: &str = "members";
 const CONSUMER_GROUP_HEARTBEAT: i16 = 1;

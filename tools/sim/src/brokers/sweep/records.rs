@@ -11,10 +11,10 @@ use millrace_runtime::simulated::Outcome;
 
 use super::cluster::{Cluster, TIMEOUT, call, connect};
 use crate::brokers::client::PRODUCE;
+use crate::brokers::context::TOPIC;
 use crate::brokers::fetched::{FETCH, next_batch};
 use crate::brokers::nemesis::START_WALL_TIME;
 use crate::brokers::requests;
-use crate::brokers::setting::TOPIC;
 use crate::brokers::topics::code_of;
 
 /// The requests that a producer has in flight on a connection.

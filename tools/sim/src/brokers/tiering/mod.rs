@@ -18,11 +18,11 @@ use millrace_runtime::{random, sleep};
 use millrace_tier::memory::{Faults, MemoryBucket};
 use millrace_tier::{Head, keys};
 
+use super::context::{ClientContext, TOPIC};
 use super::faults::Fault;
 use super::history::History;
 use super::machine::Machine;
 use super::nemesis::Nemesis;
-use super::setting::{ClientContext, TOPIC};
 use crate::trace::{Violation, ensure};
 
 pub use requests::Transaction;
@@ -69,9 +69,9 @@ pub fn healthy() -> Faults {
 }
 
 /// Changes the bucket's faults until the quiet phase.
-pub(super) async fn inject_faults(bucket: MemoryBucket, setting: ClientContext) {
-    while !setting.is_quiet.get() {
-        let note = |fault| setting.faults.borrow_mut().add(fault);
+pub(super) async fn inject_faults(bucket: MemoryBucket, context: ClientContext) {
+    while !context.is_quiet.get() {
+        let note = |fault| context.faults.borrow_mut().add(fault);
         bucket.set_faults(match random() % 8 {
             0 => {
                 note(Fault::BucketOutage);

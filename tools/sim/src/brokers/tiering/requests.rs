@@ -16,12 +16,12 @@ use millrace_wire::ClusterAsk;
 
 use super::{Script, TOPIC_SETTINGS};
 use crate::brokers::client::{CoordinatorType, Link, RESPONSE_TIMEOUT};
+use crate::brokers::context::TOPIC;
 use crate::brokers::coordinator::Coordinator;
 use crate::brokers::fetched::{FETCH, FetchParams, Fetched, IsolationLevel, partition_of};
 use crate::brokers::ledger::RecordId;
 use crate::brokers::nemesis::START_WALL_TIME;
 use crate::brokers::requests::{self, Resource};
-use crate::brokers::setting::TOPIC;
 
 const CREATE_TOPICS: i16 = 5;
 const ALTER_CONFIGS: i16 = 1;
@@ -136,13 +136,13 @@ impl Script {
         broker: u32,
         from: u64,
         max_bytes: i32,
-        view: IsolationLevel,
+        isolation_level: IsolationLevel,
     ) -> PartitionData {
         let params = FetchParams {
             topic: TOPIC,
             partition: 0,
             from,
-            view,
+            isolation_level,
             leader_epoch: -1,
             max_bytes,
             wait: Duration::from_millis(100),
@@ -179,11 +179,11 @@ impl Script {
                     true
                 }
             });
-        let view = match is_hung {
-            true => IsolationLevel::All,
+        let isolation_level = match is_hung {
+            true => IsolationLevel::Uncommitted,
             false => IsolationLevel::Committed,
         };
-        self.read_from(broker, offsets, 1, view, |next, data| {
+        self.read_from(broker, offsets, 1, isolation_level, |next, data| {
             let batches = data.records.clone().into_bytes();
             batches
                 .first_chunk()
@@ -198,12 +198,12 @@ impl Script {
         broker: u32,
         offsets: Range<u64>,
         max_bytes: i32,
-        view: IsolationLevel,
+        isolation_level: IsolationLevel,
         start: fn(u64, &PartitionData) -> u64,
     ) -> Vec<u64> {
         let (mut next, mut values) = (offsets.start, Vec::new());
         self.until("all records are read", || {
-            let data = self.fetch_at_most(broker, next, max_bytes, view);
+            let data = self.fetch_at_most(broker, next, max_bytes, isolation_level);
             let code = ErrorCode::from_i16(data.error_code);
             assert_ne!(
                 code,
@@ -212,9 +212,10 @@ impl Script {
             );
             if code == ErrorCode::None {
                 next = start(next, &data);
-                let fetched = Fetched::take(data, next, view).expect("the response is valid");
+                let fetched =
+                    Fetched::parse(data, next, isolation_level).expect("the response is valid");
                 let records = fetched.records.iter().filter(|it| it.offset < offsets.end);
-                values.extend(records.map(|it| it.sent.number));
+                values.extend(records.map(|it| it.id.number));
                 next = fetched.next;
             }
             next >= offsets.end

@@ -13,9 +13,9 @@ use millrace_wire::{Request, Response};
 
 use super::{RemoteTier, broker_settings};
 use crate::brokers::client::{Client, retry};
-use crate::brokers::machine::{End, Machine};
+use crate::brokers::context::TOPIC;
+use crate::brokers::machine::{Machine, Termination};
 use crate::brokers::scripted::CLIENT;
-use crate::brokers::setting::TOPIC;
 
 const BROKERS: u32 = 4;
 
@@ -56,9 +56,9 @@ impl Script {
         seed: u64,
         replicas: &[u32],
         settings: &[(&str, &str)],
-        of_broker: &str,
+        broker_config: &str,
     ) -> Self {
-        Self::start_with_voters(seed, 1, replicas, settings, of_broker)
+        Self::start_with_voters(seed, 1, replicas, settings, broker_config)
     }
 
     /// Like [`Self::start_with`], with the first `voters` brokers in the metadata quorum.
@@ -68,15 +68,15 @@ impl Script {
         voters: u32,
         replicas: &[u32],
         settings: &[(&str, &str)],
-        of_broker: &str,
+        broker_config: &str,
     ) -> Self {
-        Self::start_brokers(seed, BROKERS, voters, replicas, settings, of_broker)
+        Self::start_brokers(seed, BROKERS, voters, replicas, settings, broker_config)
     }
 
     /// Like [`Self::start_with`], with only one broker.
     #[must_use]
-    pub fn start_standalone(seed: u64, settings: &[(&str, &str)], of_broker: &str) -> Self {
-        Self::start_brokers(seed, 1, 1, &[1], settings, of_broker)
+    pub fn start_standalone(seed: u64, settings: &[(&str, &str)], broker_config: &str) -> Self {
+        Self::start_brokers(seed, 1, 1, &[1], settings, broker_config)
     }
 
     fn start_brokers(
@@ -85,9 +85,9 @@ impl Script {
         voters: u32,
         replicas: &[u32],
         settings: &[(&str, &str)],
-        of_broker: &str,
+        broker_config: &str,
     ) -> Self {
-        let machines = Self::machines(seed, count, voters, of_broker);
+        let machines = Self::machines(seed, count, voters, broker_config);
         let script = Self::join(Rc::new(World::new(seed)), machines, seed, settings);
         script.create_topic(replicas, settings);
         script
@@ -100,7 +100,7 @@ impl Script {
         seed: u64,
         replicas: &[u32],
         settings: &[(&str, &str)],
-        of_broker: &str,
+        broker_config: &str,
     ) -> [Self; 2] {
         let world = Rc::new(World::new(seed));
         let shared_settings = "offsets.topic.num.partitions = 2\ndefault.replication.factor = 3";
@@ -109,8 +109,9 @@ impl Script {
         let source = Self::join(Rc::clone(&world), machines, seed, settings);
         source.create_topic(replicas, settings);
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/source.properties");
-        let of_broker = format!("mirror.sources = \"old={file}\"\n{shared_settings}\n{of_broker}");
-        let machines = Self::machines(seed, 3, 3, &of_broker);
+        let broker_config =
+            format!("mirror.sources = \"old={file}\"\n{shared_settings}\n{broker_config}");
+        let machines = Self::machines(seed, 3, 3, &broker_config);
         machines
             .iter()
             .for_each(|it| it.set_shards(1 + (it.id.0 as u8 + seed as u8 % 2) % 2));
@@ -133,11 +134,11 @@ impl Script {
         })
     }
 
-    fn machines(seed: u64, count: u32, voters: u32, of_broker: &str) -> Vec<Rc<Machine>> {
-        let of_broker = broker_settings(&format!(
-            "controller.quorum.voter.target = {voters}\nshard.memory.bytes = \"8MiB\"\n{of_broker}"
+    fn machines(seed: u64, count: u32, voters: u32, broker_config: &str) -> Vec<Rc<Machine>> {
+        let broker_config = broker_settings(&format!(
+            "controller.quorum.voter.target = {voters}\nshard.memory.bytes = \"8MiB\"\n{broker_config}"
         ));
-        let machine = |id| Machine::new(id, 1, voters, of_broker.clone(), seed);
+        let machine = |id| Machine::new(id, 1, voters, broker_config.clone(), seed);
         (1..=count).map(machine).collect()
     }
 
@@ -219,7 +220,7 @@ impl Script {
     pub fn crash(&self, broker: u32) {
         let mut random = fastrand::Rng::with_seed(self.seed);
         self.machine(broker)
-            .end(&self.world, End::PowerLoss, &mut random);
+            .terminate(&self.world, Termination::PowerLoss, &mut random);
     }
 
     /// Freezes a broker.

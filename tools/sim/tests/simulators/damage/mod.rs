@@ -60,10 +60,10 @@ impl Cluster {
             Topic::Delayed => settings.push(("delivery.delay.max.ms", "1000")),
             _ => {}
         }
-        let of_broker = "log.scrub.interval.ms = 2000\nauto.replica.rebalance.enable = false\noffsets.topic.num.partitions = 1";
+        let broker_settings = "log.scrub.interval.ms = 2000\nauto.replica.rebalance.enable = false\noffsets.topic.num.partitions = 1";
         let script = match brokers {
-            [_] => Script::start_standalone(seed, &settings, of_broker),
-            _ => Script::start_with_voters(seed, 3, brokers, &settings, of_broker),
+            [_] => Script::start_standalone(seed, &settings, broker_settings),
+            _ => Script::start_with_voters(seed, 3, brokers, &settings, broker_settings),
         };
         let mut cluster = Self {
             script,

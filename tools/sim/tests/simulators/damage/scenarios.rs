@@ -24,7 +24,7 @@ fn assert_fails_only_with_fault(plant: fn(), scenario: impl Fn() + Send + 'stati
 }
 
 /// Stops all replicas, so that broker 3 is elected first when it returns.
-fn stopped(topic: Topic, min_in_sync: &str) -> Cluster {
+fn stopped_cluster(topic: Topic, min_in_sync: &str) -> Cluster {
     let cluster = Cluster::start(1, topic, min_in_sync);
     cluster.script.reassign(&[3, 2, 1]);
     REPLICAS.iter().for_each(|it| cluster.script.stop(*it));
@@ -48,14 +48,14 @@ fn a_missing_first_segment_is_not_a_deletion() {
 fn a_rolled_back_leader_waits_for_a_second_replica() {
     for (topic, damage) in [
         (Topic::Plain, Damage::Older),
-        (Topic::Plain, Damage::Cut),
+        (Topic::Plain, Damage::Truncated),
         (Topic::Delayed, Damage::Older),
         (Topic::Large, Damage::Missing),
     ] {
         assert_fails_only_with_fault(
             || engine::plant(Some(engine::Planted::LogsNotCompared)),
             move || {
-                let mut cluster = stopped(topic, "2");
+                let mut cluster = stopped_cluster(topic, "2");
                 assert!(cluster.damage(3, Target::WholeLog, damage));
                 [1, 3].iter().for_each(|it| cluster.script.restart(*it));
                 cluster.script.advance(Duration::from_secs(5));
@@ -68,7 +68,7 @@ fn a_rolled_back_leader_waits_for_a_second_replica() {
 
 #[test]
 fn a_leader_that_waits_to_compare_its_log_reports_no_end() {
-    let cluster = stopped(Topic::Plain, "2");
+    let cluster = stopped_cluster(Topic::Plain, "2");
     // Only broker 2 is eligible.
     [1, 3].iter().for_each(|it| cluster.script.restart(*it));
     cluster.script.until("broker 3 is elected", || {
@@ -181,7 +181,7 @@ fn an_emptied_log_leads_beside_an_older_one_that_has_diverged() {
 
 #[test]
 fn a_rolled_back_leader_waits_for_the_repair_of_the_other_replicas() {
-    let mut cluster = stopped(Topic::Plain, "2");
+    let mut cluster = stopped_cluster(Topic::Plain, "2");
     assert!(cluster.damage(3, Target::WholeDisk, Damage::Older));
     assert!(cluster.damage(2, Target::ActiveSegment, Damage::Flipped(55)));
     assert!(cluster.damage(1, Target::ActiveSegment, Damage::Flipped(75)));
@@ -227,7 +227,7 @@ fn different_damage_on_all_replicas_loses_no_record() {
             (Topic::Plain, "3"),
             (Topic::Transactional, "2"),
         ] {
-            let mut cluster = stopped(topic, min_in_sync);
+            let mut cluster = stopped_cluster(topic, min_in_sync);
             for (broker, (target, damage)) in REPLICAS.into_iter().zip(damages) {
                 assert!(cluster.damage(broker, target, damage));
             }
@@ -241,7 +241,7 @@ fn two_damaged_replicas_restore_an_empty_one() {
     assert_fails_only_with_fault(
         || engine::plant(Some(engine::Planted::DamageNotRebuilt)),
         || {
-            let mut cluster = stopped(Topic::Plain, "2");
+            let mut cluster = stopped_cluster(Topic::Plain, "2");
             cluster.script.lose_disk(1);
             assert!(cluster.damage(2, Target::Segment(0), Damage::Flipped(50)));
             assert!(cluster.damage(3, Target::Segment(1), Damage::Flipped(50)));
@@ -263,7 +263,7 @@ fn the_scrubber_repairs_each_copy_before_the_next_is_damaged() {
 
 #[test]
 fn a_batch_without_an_intact_copy_is_the_only_loss() {
-    let mut cluster = stopped(Topic::Plain, "2");
+    let mut cluster = stopped_cluster(Topic::Plain, "2");
     for broker in REPLICAS {
         assert!(cluster.damage(broker, Target::Segment(0), Damage::Flipped(0)));
     }
@@ -391,7 +391,7 @@ fn logs_survive_the_loss_of_all_metadata() {
     assert_fails_only_with_fault(
         || engine::plant(Some(engine::Planted::UnknownLogsRemoved)),
         || {
-            let cluster = stopped(Topic::Plain, "2");
+            let cluster = stopped_cluster(Topic::Plain, "2");
             let segments = || {
                 let paths = files::snapshot(&cluster.script.disk(1)).into_keys();
                 paths.filter(|it| it.starts_with("/data/logs")).count()

@@ -57,7 +57,7 @@ pub(super) fn check(
     script.produce(new..new + 1);
     // Only an operator can end a transaction whose marker and coordinator state are both lost.
     let cuts_all_logs =
-        matches!(target, Target::WholeLog | Target::WholeDisk) && damage == Damage::Cut;
+        matches!(target, Target::WholeLog | Target::WholeDisk) && damage == Damage::Truncated;
     let may_hang = cuts_all_logs && !intact.contains(&(cluster.end - 1));
     let mut served = BTreeSet::new();
     script.until("the new record is served", || {

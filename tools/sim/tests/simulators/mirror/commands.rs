@@ -6,7 +6,7 @@ use millrace_kafka::{
     DeleteTopicsRequest, DescribeClientQuotasRequest, QuotaEntity,
 };
 
-use super::scenarios::started;
+use super::scenarios::caught_up_pair;
 use super::*;
 
 fn delete_topic(cluster: &Script) {
@@ -85,7 +85,7 @@ fn has_quota(cluster: &Script) -> bool {
 
 #[test]
 fn a_resync_keeps_a_topic_that_it_could_not_create_again() {
-    let pair = started(1, &[]);
+    let pair = caught_up_pair(1, &[]);
     let Pair { source, target } = &pair;
     delete_topic(source);
     let delayed = [
@@ -160,7 +160,7 @@ fn a_topic_is_not_copied_without_its_acls() {
 
 #[test]
 fn a_group_that_is_behind_its_source_is_reported() {
-    let pair = started(3, &[]);
+    let pair = caught_up_pair(3, &[]);
     let Pair { source, target } = &pair;
     commit(source, 3);
     commit(target, 5);
@@ -190,7 +190,7 @@ fn a_promotion_adds_the_topics_that_the_mirror_has_not_seen() {
 
 #[test]
 fn a_source_that_does_not_respond_counts_as_lag() {
-    let pair = started(5, &[]);
+    let pair = caught_up_pair(5, &[]);
     let Pair { source, target } = &pair;
     target.advance(60 * SECOND);
     (1..=source.broker_count()).for_each(|it| source.pause(it));
@@ -213,7 +213,7 @@ fn an_unfinished_first_copy_is_reported() {
 
 #[test]
 fn partitions_that_a_paused_copy_lacks_are_reported() {
-    let pair = started(7, &[]);
+    let pair = caught_up_pair(7, &[]);
     pair.send::<()>(MirrorAction::Pause);
     let request = CreatePartitionsRequest {
         topics: vec![CreatePartitionsTopic {
@@ -233,7 +233,7 @@ fn partitions_that_a_paused_copy_lacks_are_reported() {
 
 #[test]
 fn a_new_mirror_does_not_own_the_topics_of_a_deleted_one() {
-    let pair = started(8, &[]);
+    let pair = caught_up_pair(8, &[]);
     pair.promote();
     pair.send::<()>(MirrorAction::Delete);
     let plan = pair.create(&[]);

@@ -32,13 +32,13 @@ struct Pair {
 
 impl Pair {
     /// Starts both clusters. The source's broker 1 is its only voter, and has no replica.
-    fn start(seed: u64, settings: &[(&str, &str)], of_broker: &str) -> Self {
+    fn start(seed: u64, settings: &[(&str, &str)], broker_settings: &str) -> Self {
         let untiered = [
             ("remote.storage.enable", "false"),
             ("local.retention.ms", "-2"),
         ];
         let settings = [&untiered, settings].concat();
-        let [source, target] = Script::start_pair(seed, &[2, 3, 4], &settings, of_broker);
+        let [source, target] = Script::start_pair(seed, &[2, 3, 4], &settings, broker_settings);
         Self { source, target }
     }
 
@@ -240,7 +240,7 @@ fn delete_records(cluster: &Script, offset: u64) -> ErrorCode {
 }
 
 /// Sends a request to the group's coordinator, until `result` accepts the response.
-fn coordinate<T>(
+fn call_coordinator<T>(
     cluster: &Script,
     request: &millrace_kafka::Request,
     result: impl Fn(Response) -> Option<T>,
@@ -276,7 +276,7 @@ fn commit(cluster: &Script, offset: u64) {
         }],
         ..OffsetCommitRequest::default()
     };
-    coordinate(cluster, &request.into(), |response| match response {
+    call_coordinator(cluster, &request.into(), |response| match response {
         Response::OffsetCommit(it) => (it.topics[0].partitions[0].error_code == 0).then_some(()),
         _ => unreachable!(),
     });
@@ -289,7 +289,7 @@ fn committed(cluster: &Script) -> Option<(u64, i32)> {
         topics: None,
         ..OffsetFetchRequest::default()
     };
-    coordinate(cluster, &request.into(), |response| match response {
+    call_coordinator(cluster, &request.into(), |response| match response {
         Response::OffsetFetch(it) => (it.error_code == 0).then(|| {
             let partition = it.topics.first()?.partitions.first()?;
             Some((

@@ -10,7 +10,7 @@ use millrace_runtime::simulated::ProcessId;
 
 use super::*;
 
-pub(super) fn started(seed: u64, settings: &[(&str, &str)]) -> Pair {
+pub(super) fn caught_up_pair(seed: u64, settings: &[(&str, &str)]) -> Pair {
     let pair = Pair::start(seed, settings, "");
     pair.source.produce(0..10);
     assert_eq!(pair.create(&[]).total.offsets, 10);
@@ -20,7 +20,7 @@ pub(super) fn started(seed: u64, settings: &[(&str, &str)]) -> Pair {
 
 #[test]
 fn interleaved_transactions_read_the_same_at_both_isolation_levels() {
-    let Pair { source, target } = &started(1, &[]);
+    let Pair { source, target } = &caught_up_pair(1, &[]);
     let (first, second) = (source.begin("a", 10..12), source.begin("b", 12..14));
     source.end(second, Commit);
     source.produce(14..15);
@@ -34,7 +34,7 @@ fn interleaved_transactions_read_the_same_at_both_isolation_levels() {
 
 #[test]
 fn a_mirror_topic_rejects_writes_until_it_is_promoted() {
-    let pair = started(2, &[]);
+    let pair = caught_up_pair(2, &[]);
     let target = &pair.target;
     assert_eq!(
         produce(target, "k", None, None),
@@ -81,7 +81,7 @@ fn local_and_source_producers_with_the_same_id_are_distinct() {
 
 #[test]
 fn promotion_waits_for_an_open_transaction_and_reports_later_writes() {
-    let pair = started(4, &[]);
+    let pair = caught_up_pair(4, &[]);
     let open = pair.source.begin("a", 10..12);
     pair.wait_until_caught_up();
     let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(12) });
@@ -96,7 +96,7 @@ fn promotion_waits_for_an_open_transaction_and_reports_later_writes() {
 #[test]
 fn failover_aborts_open_transactions_despite_a_crash_at_any_time() {
     for ms in [0, 3, 10, 100] {
-        let pair = started(5 + ms, &[]);
+        let pair = caught_up_pair(5 + ms, &[]);
         let Pair { source, target } = &pair;
         source.begin("a", 10..12);
         source.produce(12..13);
@@ -117,7 +117,7 @@ fn failover_aborts_open_transactions_despite_a_crash_at_any_time() {
 
 #[test]
 fn the_sources_leader_epochs_end_at_the_cut_over() {
-    let pair = started(6, &[]);
+    let pair = caught_up_pair(6, &[]);
     pair.promote();
     pair.target.advance(SECOND);
     produce(&pair.target, "k", None, None).unwrap();
@@ -142,7 +142,7 @@ fn the_sources_leader_epochs_end_at_the_cut_over() {
 
 #[test]
 fn group_offsets_follow_the_source_until_the_group_commits_on_the_target() {
-    let pair = started(7, &[]);
+    let pair = caught_up_pair(7, &[]);
     let Pair { source, target } = &pair;
     for (at_source, expected) in [(7, 7), (3, 3), (99, 10)] {
         commit(source, at_source);
@@ -164,7 +164,7 @@ fn group_offsets_follow_the_source_until_the_group_commits_on_the_target() {
 
 #[test]
 fn a_group_offset_that_arrives_after_a_failover_skips_no_new_record() {
-    let pair = started(17, &[]);
+    let pair = caught_up_pair(17, &[]);
     let Pair { source, target } = &pair;
     commit(source, 99);
     target.until("the offset is copied", || {
@@ -208,7 +208,7 @@ fn a_log_that_starts_inside_a_batch_or_is_empty_gets_the_same_bounds() {
 
 #[test]
 fn retention_that_overtakes_an_open_transaction_is_reported_and_blocks_no_reader() {
-    let pair = started(9, &[]);
+    let pair = caught_up_pair(9, &[]);
     let Pair { source, target } = &pair;
     let open = source.begin("a", 10..12);
     pair.wait_until_caught_up();
@@ -230,7 +230,7 @@ fn retention_that_overtakes_an_open_transaction_is_reported_and_blocks_no_reader
 #[test]
 fn source_truncation_is_reported_as_divergence_without_local_loss() {
     for regrown in [0, 30] {
-        let pair = started(10, &[("unclean.leader.election.enable", "true")]);
+        let pair = caught_up_pair(10, &[("unclean.leader.election.enable", "true")]);
         let Pair { source, target } = &pair;
         source.stop(3);
         source.stop(4);
@@ -252,7 +252,7 @@ fn source_truncation_is_reported_as_divergence_without_local_loss() {
 
 #[test]
 fn a_recreated_topic_changes_no_local_record_until_a_resync() {
-    let pair = started(11, &[]);
+    let pair = caught_up_pair(11, &[]);
     let Pair { source, target } = &pair;
     let request = DeleteTopicsRequest {
         topic_names: vec![Script::TOPIC.into()],
@@ -340,7 +340,7 @@ fn a_pause_that_may_miss_a_tombstone_is_stale_until_a_resync() {
 
 #[test]
 fn new_partitions_and_settings_arrive() {
-    let pair = started(13, &[]);
+    let pair = caught_up_pair(13, &[]);
     pair.source.configure(&[("max.message.bytes", "2000")]);
     let request = CreatePartitionsRequest {
         topics: vec![CreatePartitionsTopic {
@@ -361,7 +361,7 @@ fn new_partitions_and_settings_arrive() {
 
 #[test]
 fn a_schedule_for_acls_that_cannot_run_is_reported() {
-    let pair = started(16, &[]);
+    let pair = caught_up_pair(16, &[]);
     pair.promote();
     pair.send::<()>(MirrorAction::Delete);
     let selection = Selection {

@@ -6,7 +6,7 @@ use super::super::row::{Family, boolean, class, double, int, list, long, passwor
 pub(super) const FAMILIES: &[Family] = &[
     Family {
         help: "Java classes and providers that authenticate clients.",
-        without_effect: Some("Java plugins are not supported"),
+        no_effect_reason: Some("Java plugins are not supported"),
         rows: &[
             class("principal.builder.class")
                 .with_default("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder")
@@ -30,17 +30,17 @@ pub(super) const FAMILIES: &[Family] = &[
     },
     Family {
         help: "The delay after a failed login.",
-        without_effect: Some("a failed login is always answered after 100 ms"),
-        rows: &[int("connection.failed.authentication.delay.ms").with_default("100").from(0)],
+        no_effect_reason: Some("a failed login is always answered after 100 ms"),
+        rows: &[int("connection.failed.authentication.delay.ms").with_default("100").at_least(0)],
     },
     Family {
         help: "The size of a request before the login.",
-        without_effect: Some("such a request is always limited to 65536 bytes"),
-        rows: &[int("sasl.server.max.receive.size").with_default("524288").from(65_536).tolerate_only(&[])],
+        no_effect_reason: Some("such a request is always limited to 65536 bytes"),
+        rows: &[int("sasl.server.max.receive.size").with_default("524288").at_least(65_536).tolerate_only(&[])],
     },
     Family {
         help: "Details of Java's TLS implementation.",
-        without_effect: Some(
+        no_effect_reason: Some(
             "ssl.enabled.protocols selects the TLS versions, brokers verify each other by their identity in the cluster, and random numbers come from the kernel",
         ),
         rows: &[
@@ -53,7 +53,7 @@ pub(super) const FAMILIES: &[Family] = &[
     },
     Family {
         help: "Kerberos, and the logins of the broker itself.",
-        without_effect: Some(
+        no_effect_reason: Some(
             "brokers communicate over QUIC without SASL, Kerberos is not offered, and token scopes grant nothing",
         ),
         rows: &[
@@ -88,7 +88,7 @@ pub(super) const FAMILIES: &[Family] = &[
                 .with_default("GSSAPI"),
             string("sasl.oauthbearer.assertion.algorithm")
                 .with_default("RS256")
-                .of_in_any_case(&["ES256", "RS256"]),
+                .one_of_ignoring_case(&["ES256", "RS256"]),
             string("sasl.oauthbearer.assertion.claim.aud"),
             int("sasl.oauthbearer.assertion.claim.exp.seconds")
                 .with_default("300")
@@ -114,11 +114,11 @@ pub(super) const FAMILIES: &[Family] = &[
     },
     Family {
         help: "Interval at which expired delegation tokens are removed.",
-        without_effect: Some("an expired token is refused immediately"),
+        no_effect_reason: Some("an expired token is refused immediately"),
         rows: &[
             long("delegation.token.expiry.check.interval.ms")
                 .with_default("3600000")
-                .from(1),
+                .at_least(1),
         ],
     },
 ];

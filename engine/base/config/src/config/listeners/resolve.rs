@@ -27,22 +27,22 @@ pub(in super::super) fn resolve(
 ) -> Vec<SourcedValue> {
     let overrides = scope::overrides(layer, table, report);
     let jaas_file = JaasFile::read(layer, table, report);
-    let of_broker = Scope {
+    let broker_scope = Scope {
         layer,
         overrides: &overrides,
         listener: "",
     };
     let scopes = table.clients.iter().map(|client| Scope {
         listener: &client.name,
-        ..of_broker
+        ..broker_scope
     });
     let listeners: Vec<KafkaListener> = (table.clients.iter().zip(scopes.clone()))
         .map(|(client, scope)| listener(client, scope, &jaas_file, config, report))
         .collect();
     let scoped: Vec<_> = scopes.zip(&listeners).collect();
     tokens::resolve(config, &scoped, report);
-    tls::principal_mapping(of_broker, report);
-    https(config, of_broker, report);
+    tls::principal_mapping(broker_scope, report);
+    https(config, broker_scope, report);
     if table.is_named() {
         if table.is_complete {
             check_unused(layer, table, &jaas_file, report);
@@ -162,7 +162,7 @@ fn set_named(
             Some(Origin::Image) => {
                 report.add_warning("the listeners use the host in kafka, and the advertised ports");
             }
-            _ => report.explain("the addresses in listeners apply", "kafka"),
+            _ => report.note_no_effect("the addresses in listeners apply", "kafka"),
         }
     }
     if let Some(rate) = layer.kafka(CREATION_RATE)
@@ -183,18 +183,18 @@ fn set_named(
 /// Reports settings without a prefix that no named listener can apply.
 fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut Report) {
     let protocols = || table.clients.iter().map(|client| client.protocol);
-    let of_controller = table.controller.protocol;
+    let controller_protocol = table.controller.protocol;
     let mut requested: Vec<(&SourcedValue, &'static str)> = Vec::new();
     if !protocols().any(ListenerProtocol::requires_tls) {
         const REASON: &str = "no listener for clients has the protocol SSL or SASL_SSL";
         let required = layer.kafka("ssl.client.auth");
         let required = required.filter(|it| it.text.eq_ignore_ascii_case("required"));
-        if !of_controller.is_some_and(ListenerProtocol::requires_tls) {
+        if !controller_protocol.is_some_and(ListenerProtocol::requires_tls) {
             requested.extend(required.map(|configured| (configured, REASON)));
         }
-        let is_of_stores = |name: &str| name.starts_with("ssl.") && name.contains("store.");
-        for name in layer.others.keys().filter(|it| is_of_stores(it)) {
-            report.explain(REASON, name);
+        let is_store_setting = |name: &str| name.starts_with("ssl.") && name.contains("store.");
+        for name in layer.others.keys().filter(|it| is_store_setting(it)) {
+            report.note_no_effect(REASON, name);
         }
     }
     if !protocols().any(ListenerProtocol::requires_sasl) {
@@ -202,7 +202,7 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
         let inline = layer.kafka(jaas::INLINE);
         let inline = inline.filter(|it| !sasl::inline_users(it, report).is_empty());
         let file = layer.kafka(jaas::FILE).filter(|_| jaas_file.has_users());
-        if !of_controller.is_some_and(ListenerProtocol::requires_sasl) {
+        if !controller_protocol.is_some_and(ListenerProtocol::requires_sasl) {
             requested.extend(
                 inline
                     .into_iter()
@@ -212,7 +212,7 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
         }
         for name in ["sasl.enabled.mechanisms", jaas::INLINE, jaas::FILE] {
             if layer.kafka(name).is_some() {
-                report.explain(REASON, name);
+                report.note_no_effect(REASON, name);
             }
         }
     }
@@ -223,7 +223,7 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
     }
 }
 
-fn https(config: &mut Config, of_broker: Scope<'_>, report: &mut Report) {
+fn https(config: &mut Config, broker_scope: Scope<'_>, report: &mut Report) {
     let has_certificate = config.http_tls_certificate.0.is_some();
     if has_certificate != config.http_tls_key.0.is_some() {
         report.conflict(
@@ -231,9 +231,9 @@ fn https(config: &mut Config, of_broker: Scope<'_>, report: &mut Report) {
         );
     }
     config.http_tls |= has_certificate;
-    config.http_tls_algorithms = tls::algorithms(of_broker, report);
+    config.http_tls_algorithms = tls::algorithms(broker_scope, report);
     if config.http_tls_client_auth != ClientAuth::None {
-        let configured = of_broker.layer.effective("https.client.auth");
+        let configured = broker_scope.layer.effective("https.client.auth");
         if !config.http_tls {
             report.reject(configured.rejected("the HTTP port has no TLS; set https.enable = true"));
         }
@@ -243,13 +243,13 @@ fn https(config: &mut Config, of_broker: Scope<'_>, report: &mut Report) {
             );
         }
     }
-    let key_password = of_broker.get("ssl.key.password");
+    let key_password = broker_scope.get("ssl.key.password");
     config.tls_key_password = key_password.map(|configured| Password::new(configured.text.clone()));
     if let Some(path) = &config.tls_key_password_file.0 {
         match file::read_secret(path) {
             Ok(text) => config.tls_key_password = Some(Password::new(text.trim())),
             Err(reason) => report.reject(
-                of_broker
+                broker_scope
                     .layer
                     .effective("tls.key.password.file")
                     .rejected(reason),

@@ -97,24 +97,27 @@ impl JaasFile {
 /// Returns a listener's users: those of its own `sasl.jaas.config`, or else of its section in the
 /// JAAS file, or else of the section `KafkaServer`, or else of the broker's `sasl.jaas.config`.
 pub(super) fn users(scope: Scope<'_>, file: &JaasFile, report: &mut Report) -> Users {
-    let mut own = None;
+    let mut listener_users = None;
     for setting in scope.all(jaas::INLINE) {
         // The modules of the other mechanisms are parsed to reject plugins.
         let users = inline_users(&setting.configured, report);
-        if setting.mechanism == Some("plain") || (own.is_none() && !users.is_empty()) {
-            own = Some(users);
+        if setting.mechanism == Some("plain") || (listener_users.is_none() && !users.is_empty()) {
+            listener_users = Some(users);
         }
     }
-    let of_file = file
+    let file_users = file
         .per_listener
         .get(scope.listener)
         .or(file.shared.as_ref());
-    let of_broker = scope
+    let broker_users = scope
         .layer
         .kafka(jaas::INLINE)
         .map(|it| inline_users(it, report));
-    let of_file = of_file.filter(|users| !users.is_empty()).cloned();
-    own.or(of_file).or(of_broker).unwrap_or_default()
+    let file_users = file_users.filter(|users| !users.is_empty()).cloned();
+    listener_users
+        .or(file_users)
+        .or(broker_users)
+        .unwrap_or_default()
 }
 
 /// Returns the users in a value of `sasl.jaas.config`.
@@ -136,7 +139,7 @@ pub(super) fn mechanisms(
     // This is Kafka's default, which asks for nothing on a listener without SASL.
     if !protocol.requires_sasl() && configured.text.eq_ignore_ascii_case("GSSAPI") {
         let reason = "GSSAPI is not supported, so the default mechanisms are offered";
-        report.explain(reason, &configured.name);
+        report.note_no_effect(reason, &configured.name);
         return None;
     }
     let mut mechanisms = Vec::new();

@@ -134,7 +134,7 @@ fn assign(
         matches.retain(|(client, _)| is_exact(&client.name));
     }
     let [(client, (mechanism, setting))] = matches[..] else {
-        return unmatched(configured, &rest, table, report).map(|()| None);
+        return handle_unmatched(configured, &rest, table, report).map(|()| None);
     };
     let name = setting.row.name;
     let text = from_kafka::value_of(configured, name);
@@ -142,11 +142,12 @@ fn assign(
         return Ok(None);
     }
     let text = from_kafka::canonical(setting, text)?;
-    let is_of_listeners =
+    let is_listener_setting =
         name.starts_with("ssl.") || name.starts_with("sasl.") || LIMITS.contains(&name);
-    let of_broker = (!is_of_listeners).then_some("they can only be set for the whole broker");
-    if let Some(reason) = setting.no_effect_reason().or(of_broker) {
-        report.explain(reason, &configured.name);
+    let broker_only_reason =
+        (!is_listener_setting).then_some("they can only be set for the whole broker");
+    if let Some(reason) = setting.no_effect_reason().or(broker_only_reason) {
+        report.note_no_effect(reason, &configured.name);
         return Ok(None);
     }
     check_protocol(client, name, &text)?;
@@ -174,20 +175,20 @@ fn check_protocol(client: &Client, setting: &str, text: &str) -> Result<(), Stri
 }
 
 /// Handles a name that is not a setting of a listener for clients.
-fn unmatched(
+fn handle_unmatched(
     configured: &SourcedValue,
     rest: &str,
     table: &Table,
     report: &mut Report,
 ) -> Result<(), String> {
-    let of_client = table
+    let client_setting = table
         .clients
         .iter()
         .find_map(|it| strip_name(rest, &it.name));
     let mut controllers = table.controller.names.iter();
     let reason = if controllers.any(|name| strip_name(rest, name).is_some()) {
         "brokers communicate over QUIC, and there is no controller listener"
-    } else if let Some(reason) = of_client.and_then(older_kafka::advice_for) {
+    } else if let Some(reason) = client_setting.and_then(older_kafka::advice_for) {
         reason
     } else if !table.is_complete {
         return Ok(());
@@ -200,7 +201,7 @@ fn unmatched(
             names.join(", ")
         ));
     };
-    report.explain(reason, &configured.name);
+    report.note_no_effect(reason, &configured.name);
     Ok(())
 }
 
@@ -219,12 +220,12 @@ fn strip_name<'a>(rest: &'a str, name: &str) -> Option<&'a str> {
 }
 
 fn setting_of(rest: &str) -> Option<(Option<&'static str>, Setting)> {
-    let of_mechanism = |mechanism: &'static str| {
+    let mechanism_setting = |mechanism: &'static str| {
         Some((
             Some(mechanism),
             catalogue::broker(strip_name(rest, mechanism)?)?,
         ))
     };
-    let of_listener = catalogue::broker(rest).map(|setting| (None, setting));
-    of_listener.or_else(|| MECHANISMS.into_iter().find_map(of_mechanism))
+    let listener_setting = catalogue::broker(rest).map(|setting| (None, setting));
+    listener_setting.or_else(|| MECHANISMS.into_iter().find_map(mechanism_setting))
 }

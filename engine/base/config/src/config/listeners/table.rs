@@ -64,7 +64,7 @@ struct Endpoint {
 
 impl Table {
     /// Parses the lists, and sets the key `kafka` if they describe the adaptive port.
-    pub(in super::super) fn of(layer: &mut Layer, report: &mut Report) -> Self {
+    pub(in super::super) fn parse(layer: &mut Layer, report: &mut Report) -> Self {
         derive_listeners(layer);
         let mut reader = Reader {
             layer,
@@ -145,13 +145,16 @@ impl Reader<'_> {
             None => vec!["CONTROLLER".to_owned()],
         };
         let (listeners, advertised) = (self.endpoints(LISTENERS), self.endpoints(ADVERTISED));
-        let of_controller = |endpoints: &[Endpoint]| address_of(endpoints, names.first()?);
-        let (address, advertised_address) = (of_controller(&listeners), of_controller(&advertised));
-        let of_clients = |mut endpoints: Vec<Endpoint>| {
+        let controller_address = |endpoints: &[Endpoint]| address_of(endpoints, names.first()?);
+        let (address, advertised_address) = (
+            controller_address(&listeners),
+            controller_address(&advertised),
+        );
+        let client_endpoints = |mut endpoints: Vec<Endpoint>| {
             endpoints.retain(|it| !names.contains(&it.name) && !is_none(&it.address.text));
             endpoints
         };
-        let (listeners, advertised) = (of_clients(listeners), of_clients(advertised));
+        let (listeners, advertised) = (client_endpoints(listeners), client_endpoints(advertised));
         if let [listener] = listeners.as_slice() {
             self.assume_plaintext(&listener.name, &names);
         }

@@ -43,7 +43,7 @@ fn rejection(file: &str, variables: &str) -> String {
 }
 
 /// Describes each listener as `NAME PROTOCOL address advertised users`.
-fn described(config: &Config) -> Vec<String> {
+fn describe_listeners(config: &Config) -> Vec<String> {
     let describe = |listener: KafkaListener| {
         let advertised = listener
             .advertised
@@ -72,7 +72,7 @@ fn advertised_listeners_are_matched_by_name_and_the_inter_broker_one_is_first() 
         "INSIDE Plaintext 127.0.0.1:19092 kafka:19092",
         "OUTSIDE Plaintext 0.0.0.0:9092 localhost:9092",
     ];
-    assert_eq!(described(&build_config(file, "").config), expected);
+    assert_eq!(describe_listeners(&build_config(file, "").config), expected);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn variables_set_properties_and_listeners_follow_the_advertised_ones() {
         config, warnings, ..
     } = build_config("num.partitions=9", variables);
     assert_eq!(
-        described(&config),
+        describe_listeners(&config),
         ["KAFKA Adaptive 0.0.0.0:29092 kafka:29092"]
     );
     assert_eq!(config.topic_defaults().retention_ms, Some(3 * 3_600_000));
@@ -104,7 +104,7 @@ fn variables_set_properties_and_listeners_follow_the_advertised_ones() {
     let with_override = format!("{variables}\nMILLRACE_NUM_PARTITIONS=4");
     let config = build_config("kafka=127.0.0.1:1\nlog.retention.ms=5", &with_override).config;
     assert_eq!(
-        described(&config),
+        describe_listeners(&config),
         ["KAFKA Adaptive 127.0.0.1:1 kafka:29092"]
     );
     assert_eq!(config.num_partitions.get(), 4);
@@ -137,7 +137,7 @@ fn a_listener_gets_its_users_however_its_name_is_spelled() {
     ] {
         let config = build_config(&file, &variables).config;
         assert_eq!(
-            described(&config),
+            describe_listeners(&config),
             ["SASL_PLAINTEXT SaslPlaintext 0.0.0.0:9092 - app=secret"]
         );
         assert_eq!(
@@ -165,7 +165,10 @@ fn a_jaas_file_has_a_section_for_a_listener_or_for_all() {
         "B SaslSsl 0.0.0.0:2 - b=y",
         "C Plaintext 0.0.0.0:3 -",
     ];
-    assert_eq!(described(&build_config(file, &options).config), expected);
+    assert_eq!(
+        describe_listeners(&build_config(file, &options).config),
+        expected
+    );
     std::fs::write(&path, sections.replace("b.Kafka", "d.Kafka")).unwrap();
     assert!(rejection(file, &options).contains("no listener reads it"));
     std::fs::remove_file(&path).unwrap();
@@ -177,7 +180,10 @@ fn an_empty_host_and_an_authorizer_keep_the_adaptive_port() {
     let file = "listeners=PLAINTEXT://:9092\nadvertised.listeners=PLAINTEXT://:9092
         authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
     let config = build_config(file, "").config;
-    assert_eq!(described(&config), ["KAFKA Adaptive 0.0.0.0:9092 :9092"]);
+    assert_eq!(
+        describe_listeners(&config),
+        ["KAFKA Adaptive 0.0.0.0:9092 :9092"]
+    );
     assert_eq!(
         (config.has_authorizer, config.security),
         (true, Security::Auto)
@@ -492,10 +498,10 @@ fn bitnami_requires_client_certificates_wherever_the_key_comes_from() {
     };
     assert_eq!(with_store.key, Some(expected));
 
-    let of_broker = tls("MILLRACE_TLS_CERTIFICATE_FILE=/a.pem\nMILLRACE_TLS_KEY_FILE=/a.key");
-    assert_eq!(of_broker.client_auth, ClientAuth::Required);
+    let with_broker_key = tls("MILLRACE_TLS_CERTIFICATE_FILE=/a.pem\nMILLRACE_TLS_KEY_FILE=/a.key");
+    assert_eq!(with_broker_key.client_auth, ClientAuth::Required);
     assert_eq!(
-        of_broker.files(),
+        with_broker_key.files(),
         [Path::new("/certs/kafka.truststore.jks")]
     );
 
@@ -516,7 +522,10 @@ fn listeners_that_follow_from_the_advertised_ones_keep_an_explicit_host() {
         KAFKA_ADVERTISED_LISTENERS=A://a:1,B://b:2
         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT,B:PLAINTEXT";
     let expected = ["A Plaintext 127.0.0.1:1 a:1", "B Plaintext 127.0.0.1:2 b:2"];
-    assert_eq!(described(&build_config("", variables).config), expected);
+    assert_eq!(
+        describe_listeners(&build_config("", variables).config),
+        expected
+    );
 }
 
 #[test]

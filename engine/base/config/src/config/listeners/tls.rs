@@ -56,7 +56,7 @@ pub(super) fn options(
     ) {
         (true, _) => options.client_auth = client_auth,
         (false, ClientAuth::Required) => report.reject(configured.rejected(reason)),
-        (false, _) => report.explain(reason, &configured.name),
+        (false, _) => report.note_no_effect(reason, &configured.name),
     }
     options
 }

@@ -23,7 +23,7 @@ pub(super) fn resolve(
         listener.protocol.allows_sasl()
             && mechanisms.is_none_or(|it| it.contains(&Mechanism::OauthBearer))
     };
-    let users: Vec<_> = listeners
+    let token_listeners: Vec<_> = listeners
         .iter()
         .filter(|(_, it)| enables_tokens(it))
         .collect();
@@ -32,10 +32,10 @@ pub(super) fn resolve(
     for name in names.filter(|name| name.starts_with("sasl.oauthbearer.")) {
         for (scope, _) in listeners.iter().filter(|(_, it)| !enables_tokens(it)) {
             if let Some(unused) = scope.override_value(name) {
-                report.explain("their listener does not enable OAUTHBEARER", &unused.name);
+                report.note_no_effect("their listener does not enable OAUTHBEARER", &unused.name);
             }
         }
-        let Some(listener_value) = users
+        let Some(listener_value) = token_listeners
             .iter()
             .find_map(|(scope, _)| scope.override_value(name))
         else {
@@ -46,7 +46,7 @@ pub(super) fn resolve(
                 .get(name)
                 .is_none_or(|it| it.text != listener_value.text)
         };
-        if let Some((other, _)) = users.iter().find(|(scope, _)| differs(scope)) {
+        if let Some((other, _)) = token_listeners.iter().find(|(scope, _)| differs(scope)) {
             report.reject(listener_value.rejected(format!(
                 "the listener {} also enables OAUTHBEARER and has another value, but a broker has one issuer; set {name} without a prefix",
                 other.listener
@@ -65,7 +65,7 @@ pub(super) fn resolve(
         report.conflict(error.to_string());
     }
     if !config.has_issuer() {
-        for (scope, listener) in users {
+        for (scope, listener) in token_listeners {
             check_without_issuer(*scope, listener, report);
         }
     }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::super::site::{ProcessId, Shared, try_shared};
 use super::stream::{Incoming, Outgoing, Pipe};
-use super::{OneWayRoute, Packet, REBOOT, Transport};
+use super::{OneWayRoute, Packet, REBOOT_TIME, Transport};
 
 /// The reason why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ struct State {
 
 #[derive(Default)]
 struct Side {
-    lost: Option<CloseReason>,
+    close_reason: Option<CloseReason>,
     /// Whether this end's process has ended. Nothing that its tasks still send is delivered.
     is_dead: bool,
     /// Streams opened by the peer, as this end's read and write pipes.
@@ -110,10 +110,10 @@ impl Link {
     fn disconnect(&self, end: usize, reason: CloseReason) {
         let (pipes, waiting) = {
             let mut state = self.state();
-            if state.sides[end].lost.is_some() {
+            if state.sides[end].close_reason.is_some() {
                 return;
             }
-            state.sides[end].lost = Some(reason);
+            state.sides[end].close_reason = Some(reason);
             state.pipes.retain(|pipe| pipe.strong_count() > 0);
             let pipes: Vec<_> = state.pipes.iter().filter_map(Weak::upgrade).collect();
             (pipes, std::mem::take(&mut state.sides[end].waiting))
@@ -143,7 +143,9 @@ impl Link {
         };
         let link = Arc::clone(self);
         let give_up = move |shared: &Shared| {
-            if shared.network.is_cut_since(route, since) && link.state().sides[end].lost.is_none() {
+            if shared.network.is_cut_since(route, since)
+                && link.state().sides[end].close_reason.is_none()
+            {
                 link.disconnect(end, CloseReason::TimedOut);
                 link.disconnect_after(shared, link.timeout, 1 - end, CloseReason::TimedOut);
             }
@@ -173,7 +175,7 @@ impl Link {
                     });
                 }
                 (Transport::Tcp, false) => {
-                    self.disconnect_after(shared, REBOOT, 1 - end, CloseReason::Reset)
+                    self.disconnect_after(shared, REBOOT_TIME, 1 - end, CloseReason::Reset)
                 }
             }
         }
@@ -198,16 +200,16 @@ impl Link {
 /// A handle to one end of a connection. The connection closes when the last clone or stream is
 /// dropped.
 #[derive(Clone)]
-pub struct Connection(Arc<Holder>);
+pub struct Connection(Arc<ConnectionEnd>);
 
-struct Holder {
+struct ConnectionEnd {
     link: Arc<Link>,
     end: usize,
 }
 
 /// A handle that does not keep the connection open.
 #[derive(Clone)]
-pub struct WeakConnection(Weak<Holder>);
+pub struct WeakConnection(Weak<ConnectionEnd>);
 
 impl WeakConnection {
     /// Returns the connection, if a strong handle still exists.
@@ -230,7 +232,7 @@ impl ReturnPath {
 
 impl Connection {
     pub(super) fn new(link: Arc<Link>, end: usize) -> Self {
-        Self(Arc::new(Holder { link, end }))
+        Self(Arc::new(ConnectionEnd { link, end }))
     }
 
     /// Returns a handle that does not keep the connection open.
@@ -259,20 +261,20 @@ impl Connection {
 
     /// Returns why the connection ended, if it has.
     #[must_use]
-    pub fn lost(&self) -> Option<CloseReason> {
-        self.0.link.state().sides[self.0.end].lost.clone()
+    pub fn close_reason(&self) -> Option<CloseReason> {
+        self.0.link.state().sides[self.0.end].close_reason.clone()
     }
 
     /// Returns the number of data messages sent by this end and by the peer.
     #[must_use]
-    pub fn moved(&self) -> (u64, u64) {
+    pub fn message_counts(&self) -> (u64, u64) {
         let sent = |end: usize| self.0.link.sent[end].load(Relaxed);
         (sent(self.0.end), sent(1 - self.0.end))
     }
 
     /// Waits until the connection ends.
     pub async fn closed(&self) -> CloseReason {
-        self.wait_on(|side| side.lost.clone()).await
+        self.wait_on(|side| side.close_reason.clone()).await
     }
 
     /// Opens a stream. The peer learns of it with the first bytes.
@@ -280,7 +282,7 @@ impl Connection {
     /// # Errors
     /// The connection is lost.
     pub fn open(&self) -> Result<(Outgoing, Incoming), CloseReason> {
-        self.lost().map_or(Ok(()), Err)?;
+        self.close_reason().map_or(Ok(()), Err)?;
         let (forward, reverse) = (Arc::<Pipe>::default(), Arc::<Pipe>::default());
         Ok(self.streams((reverse, forward), false))
     }
@@ -293,16 +295,20 @@ impl Connection {
     pub async fn accept(&self) -> Result<(Outgoing, Incoming), CloseReason> {
         let incoming = |side: &mut Side| {
             let incoming = side.incoming.pop_front().map(Ok);
-            incoming.or_else(|| side.lost.clone().map(Err))
+            incoming.or_else(|| side.close_reason.clone().map(Err))
         };
         let streams = self.wait_on(incoming).await?;
         Ok(self.streams(streams, true))
     }
 
-    pub(super) fn streams(&self, (read, write): Streams, is_known: bool) -> (Outgoing, Incoming) {
+    pub(super) fn streams(
+        &self,
+        (read, write): Streams,
+        is_announced: bool,
+    ) -> (Outgoing, Incoming) {
         let pipes = [Arc::downgrade(&read), Arc::downgrade(&write)];
         self.0.link.state().pipes.extend(pipes);
-        let outgoing = Outgoing::new(self.clone(), write, Arc::clone(&read), is_known);
+        let outgoing = Outgoing::new(self.clone(), write, Arc::clone(&read), is_announced);
         (outgoing, Incoming::new(self.clone(), read))
     }
 
@@ -351,7 +357,7 @@ impl Connection {
     }
 }
 
-impl Holder {
+impl ConnectionEnd {
     fn transmit(&self, arrival: impl FnOnce(&Shared) + 'static) {
         let is_dead = self.link.state().sides[self.end].is_dead;
         // Nothing is sent while the simulation shuts down.
@@ -361,7 +367,7 @@ impl Holder {
     }
 
     fn close(&self, code: u64, reason: &[u8]) {
-        if self.link.state().sides[self.end].lost.is_some() {
+        if self.link.state().sides[self.end].close_reason.is_some() {
             return;
         }
         self.link.disconnect(self.end, CloseReason::LocallyClosed);
@@ -371,7 +377,7 @@ impl Holder {
     }
 }
 
-impl Drop for Holder {
+impl Drop for ConnectionEnd {
     fn drop(&mut self) {
         // The two directions of a TCP connection close separately, after their data is delivered.
         if self.link.transport == Transport::Quic {

@@ -20,7 +20,7 @@ use crate::sleep;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The first ephemeral port.
-const FIRST_OWN_PORT: u16 = 32_768;
+const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
 /// The parameters of a connection attempt.
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ impl Listeners {
     }
 
     /// Removes all listeners of a process that has ended.
-    pub(super) fn end(&self, process: ProcessId) {
+    pub(super) fn remove_process(&self, process: ProcessId) {
         let mut ended = Vec::new();
         for queues in self.0.borrow_mut().values_mut() {
             ended.extend(queues.extract_if(.., |queue| queue.process == process));
@@ -211,7 +211,7 @@ pub async fn connect(call: Call) -> Result<Connection, ConnectError> {
         from: site_id.process,
         to,
     };
-    let port = FIRST_OWN_PORT + u16::try_from(shared().number() % 16_384).unwrap_or(0);
+    let port = FIRST_EPHEMERAL_PORT + u16::try_from(shared().number() % 16_384).unwrap_or(0);
     let local_address = SocketAddr::new(address(site_id.process), port);
     let response = Rc::new(ReplySlot::default());
     let is_accepted = Rc::new(Cell::new(false));
@@ -263,7 +263,7 @@ impl Request {
         };
         let transport = call.transport;
         let reply = |arrival: Box<dyn FnOnce(&Shared)>| {
-            let route = route.back();
+            let route = route.reversed();
             shared.network.transmit(
                 shared,
                 Packet {
@@ -329,7 +329,7 @@ pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration)
     let probe = move |shared: &Shared| {
         let is_rejected = !shared.network.listeners.has_listener_at(at, transport);
         let notify = Box::new(move |_: &Shared| reply.complete(is_rejected));
-        send(shared, route.back(), notify);
+        send(shared, route.reversed(), notify);
     };
     send(&shared(), route, Box::new(probe));
     response.wait_timeout(timeout).await

@@ -30,7 +30,7 @@ use listener::Listeners;
 
 pub use connection::{CloseReason, Connection, WeakConnection};
 pub use listener::{Call, ConnectError, Listener, connect, is_refused, listen};
-pub use stream::{Incoming, Outgoing, ReadEnd, WriteEnd};
+pub use stream::{Incoming, Outgoing, StreamReadError, StreamWriteError};
 
 /// The transport of a connection. See [the module](self) for the differences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,14 +47,14 @@ pub struct NetworkConditions {
     /// The maximum delay without packet loss.
     pub max_delay: Duration,
     /// The number of messages per thousand that are lost and retransmitted.
-    pub lost: u32,
+    pub loss_per_mille: u32,
 }
 
 impl Default for NetworkConditions {
     fn default() -> Self {
         Self {
             max_delay: Duration::from_micros(500),
-            lost: 0,
+            loss_per_mille: 0,
         }
     }
 }
@@ -66,7 +66,7 @@ const RETRANSMISSION_DELAY: Duration = Duration::from_millis(30);
 const MAX_LOSSES: u32 = 5;
 
 /// The time a machine takes to reboot after a power loss and reset unknown connections.
-const REBOOT: Duration = Duration::from_secs(2);
+const REBOOT_TIME: Duration = Duration::from_secs(2);
 
 /// Returns the address of a process.
 #[must_use]
@@ -94,7 +94,7 @@ struct OneWayRoute {
 }
 
 impl OneWayRoute {
-    fn back(self) -> Self {
+    fn reversed(self) -> Self {
         Self {
             from: self.to,
             to: self.from,
@@ -194,7 +194,7 @@ impl Network {
         let mut delay = conditions.max_delay.mul_f64(random.f64());
         let mut backoff = RETRANSMISSION_DELAY;
         for _ in 0..MAX_LOSSES {
-            if random.u32(..1000) >= conditions.lost {
+            if random.u32(..1000) >= conditions.loss_per_mille {
                 break;
             }
             delay += backoff;
@@ -237,7 +237,7 @@ impl Network {
                 from: process,
                 to: *other,
             };
-            for route in [route, route.back()] {
+            for route in [route, route.reversed()] {
                 self.change(shared, route, |cuts| match is_paused {
                     true => cuts.from_pauses += 1,
                     false => cuts.from_pauses = cuts.from_pauses.saturating_sub(1),
@@ -292,8 +292,8 @@ impl Network {
     }
 
     /// Handles the end of a process or its machine. Nothing that its tasks still send is delivered.
-    pub(super) fn end(&self, shared: &Shared, process: ProcessId, has_power: bool) {
-        self.listeners.end(process);
+    pub(super) fn handle_process_exit(&self, shared: &Shared, process: ProcessId, has_power: bool) {
+        self.listeners.remove_process(process);
         for link in self.links_of(process) {
             link.handle_process_exit(shared, process, has_power);
         }

@@ -19,7 +19,7 @@ const PART_LEN: usize = 64 << 10;
 
 /// The reason why a stream can no longer be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WriteEnd {
+pub enum StreamWriteError {
     /// The peer stopped the stream with this code.
     Stopped(u64),
     /// The connection is lost.
@@ -30,7 +30,7 @@ pub enum WriteEnd {
 
 /// The reason why a stream can no longer be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ReadEnd {
+pub enum StreamReadError {
     /// The peer reset the stream with this code.
     Reset(u64),
     /// The connection is lost.
@@ -137,12 +137,12 @@ impl Outgoing {
         connection: Connection,
         pipe: Arc<Pipe>,
         reverse: Arc<Pipe>,
-        is_known: bool,
+        is_announced: bool,
     ) -> Self {
         Self {
             pipe,
             connection,
-            is_announced: AtomicBool::new(is_known),
+            is_announced: AtomicBool::new(is_announced),
             reverse,
         }
     }
@@ -153,11 +153,11 @@ impl Outgoing {
         &self.connection
     }
 
-    fn check(&self, state: &State) -> Result<(), WriteEnd> {
-        match (state.stopped, self.connection.lost()) {
-            (Some(code), _) => Err(WriteEnd::Stopped(code)),
-            (None, Some(lost)) => Err(WriteEnd::Lost(lost)),
-            (None, None) if state.is_ended => Err(WriteEnd::Closed),
+    fn check(&self, state: &State) -> Result<(), StreamWriteError> {
+        match (state.stopped, self.connection.close_reason()) {
+            (Some(code), _) => Err(StreamWriteError::Stopped(code)),
+            (None, Some(lost)) => Err(StreamWriteError::Lost(lost)),
+            (None, None) if state.is_ended => Err(StreamWriteError::Closed),
             (None, None) => Ok(()),
         }
     }
@@ -166,12 +166,12 @@ impl Outgoing {
     ///
     /// # Errors
     /// The stream is stopped or closed, or the connection is lost.
-    pub fn try_write(&self, bytes: &[u8]) -> Result<usize, WriteEnd> {
+    pub fn try_write(&self, bytes: &[u8]) -> Result<usize, StreamWriteError> {
         count(Cost::Send);
         uncounted(|| self.send_bytes(bytes)).inspect(|len| count_many(Cost::SentByte, *len))
     }
 
-    fn send_bytes(&self, bytes: &[u8]) -> Result<usize, WriteEnd> {
+    fn send_bytes(&self, bytes: &[u8]) -> Result<usize, StreamWriteError> {
         let (mut written, mut parts) = (0, Vec::new());
         {
             let mut state = self.pipe.state();
@@ -207,7 +207,7 @@ impl Outgoing {
     ///
     /// # Errors
     /// The stream is stopped or closed, or the connection is lost.
-    pub async fn write(&self, mut bytes: &[u8]) -> Result<(), WriteEnd> {
+    pub async fn write(&self, mut bytes: &[u8]) -> Result<(), StreamWriteError> {
         while !bytes.is_empty() {
             let written = self.try_write(bytes)?;
             bytes = &bytes[written..];
@@ -278,7 +278,7 @@ impl Outgoing {
             if state.stopped.is_some() || state.is_received {
                 return Poll::Ready(Ok(state.stopped));
             }
-            if let Some(lost) = connection.lost() {
+            if let Some(lost) = connection.close_reason() {
                 return Poll::Ready(Err(lost));
             }
             wait(&mut state.senders, cx);
@@ -309,10 +309,10 @@ impl Incoming {
     ///
     /// # Errors
     /// The stream was reset, or the connection is lost.
-    pub fn try_read(&self, len: usize) -> Result<Option<Bytes>, ReadEnd> {
+    pub fn try_read(&self, len: usize) -> Result<Option<Bytes>, StreamReadError> {
         let mut state = self.pipe.state();
         if let Some(code) = state.reset {
-            return Err(ReadEnd::Reset(code));
+            return Err(StreamReadError::Reset(code));
         }
         let next = state.next;
         let bytes = match state.arrived.get_mut(&next) {
@@ -326,8 +326,8 @@ impl Incoming {
                 read
             }
             None => {
-                return match self.connection.lost() {
-                    Some(lost) => Err(ReadEnd::Lost(lost)),
+                return match self.connection.close_reason() {
+                    Some(lost) => Err(StreamReadError::Lost(lost)),
                     None => Ok(None),
                 };
             }
@@ -350,7 +350,7 @@ impl Incoming {
             let mut state = self.pipe.state();
             let is_ready = state.reset.is_some()
                 || state.arrived.contains_key(&state.next)
-                || self.connection.lost().is_some();
+                || self.connection.close_reason().is_some();
             if is_ready {
                 return Poll::Ready(());
             }
@@ -364,7 +364,7 @@ impl Incoming {
     ///
     /// # Errors
     /// The stream was reset, or the connection is lost.
-    pub async fn read(&self, len: usize) -> Result<Option<Bytes>, ReadEnd> {
+    pub async fn read(&self, len: usize) -> Result<Option<Bytes>, StreamReadError> {
         loop {
             match self.try_read(len)? {
                 Some(bytes) if bytes.is_empty() => return Ok(None),

@@ -137,7 +137,7 @@ impl Cluster {
     }
 
     /// Returns the `count` visible values. A duplicate would precede the record that this adds.
-    fn all(&mut self, count: usize) -> Vec<String> {
+    fn visible_values(&mut self, count: usize) -> Vec<String> {
         let mut kafka = connect(self.leader());
         let values = visible(&mut kafka, 0, count);
         let last = self.batch(builder([("last", 1)]));
@@ -155,7 +155,7 @@ fn a_mixed_batch_that_is_resent_after_a_failover_keeps_its_tickets() {
     assert_eq!([cluster.produce(&first), cluster.produce(&second)], [0, 2]);
     cluster.kill_leader();
     assert_eq!([cluster.produce(&first), cluster.produce(&second)], [0, 2]);
-    assert_eq!(cluster.all(5), ["a", "b", "c", "d", "e"]);
+    assert_eq!(cluster.visible_values(5), ["a", "b", "c", "d", "e"]);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn a_burst_is_delivered_once_although_its_leader_dies() {
         read(&mut kafka, TOPIC, 0, UNCOMMITTED).high_watermark > 0
     });
     cluster.kill_leader();
-    assert!(cluster.all(values.len()) == values);
+    assert!(cluster.visible_values(values.len()) == values);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn absent_added_and_wiped_replicas_recognize_a_resent_batch_that_was_deleted() {
     assert_eq!(cluster.produce(&batch), 0, "the wiped replica");
 
     assert!(cluster.is_trimmed());
-    let mut values = cluster.all(last_ticket as usize);
+    let mut values = cluster.visible_values(last_ticket as usize);
     values.retain(|value| !value.starts_with('x'));
     assert_eq!(values, ["now", "soon"]);
 }

@@ -28,13 +28,13 @@ pub(super) fn assign(spec: &Spec) -> Assignment {
     for (id, member) in members {
         let mut target = Partitions::new();
         for topic in &*member.topics {
-            let (context, start) = progress.entry(*topic).or_insert((0u32, 0u32));
+            let (subscriber_index, start) = progress.entry(*topic).or_insert((0u32, 0u32));
             let (partitions, subscriber_count) = (spec.partitions(*topic), subscribers[topic]);
             let end = *start
                 + partitions / subscriber_count
-                + u32::from(*context < partitions % subscriber_count);
+                + u32::from(*subscriber_index < partitions % subscriber_count);
             target.extend((*start..end).map(|partition| (*topic, partition)));
-            (*context, *start) = (*context + 1, end);
+            (*subscriber_index, *start) = (*subscriber_index + 1, end);
         }
         assignment.insert(id.clone(), target);
     }

@@ -66,7 +66,7 @@ fn spread(assignment: &Assignment) -> usize {
     loads().max().unwrap_or(0) - loads().min().unwrap_or(0)
 }
 
-fn random(rng: &mut Rng, equal: bool) -> Spec {
+fn random_spec(rng: &mut Rng, equal: bool) -> Spec {
     let topics: Vec<u32> = (0..rng.usize(1..6)).map(|_| rng.u32(0..12)).collect();
     let subscription = |rng: &mut Rng| -> Rc<BTreeSet<TopicId>> {
         Rc::new(
@@ -98,7 +98,7 @@ fn assignments_are_exclusive_and_sticky() {
         let mut rng = Rng::with_seed(seed);
         let equal = rng.bool();
         for assignor in ASSIGNORS {
-            let mut spec = random(&mut rng, equal);
+            let mut spec = random_spec(&mut rng, equal);
             let first = assign_and_check(assignor, &mut spec);
             // Grow topics, add or remove a member, and change another's subscription.
             for count in spec.topics.values_mut() {
@@ -115,11 +115,11 @@ fn assignments_are_exclusive_and_sticky() {
             for member in spec.members.values_mut().filter(|_| equal) {
                 member.topics = Rc::clone(&topics);
             }
-            let joins = MemberSpec {
+            let new_member = MemberSpec {
                 topics,
                 ..MemberSpec::default()
             };
-            spec.members.insert("new".to_owned(), joins);
+            spec.members.insert("new".to_owned(), new_member);
             let second = assign_and_check(assignor, &mut spec);
             if equal && assignor == AssignorName::Uniform {
                 assert!(spread(&first) <= 1 && spread(&second) <= 1, "seed {seed}");
@@ -132,7 +132,7 @@ fn assignments_are_exclusive_and_sticky() {
 fn uniform_moves_only_the_partitions_of_a_departed_member() {
     for seed in 0..400 {
         let mut rng = Rng::with_seed(seed);
-        let mut spec = random(&mut rng, true);
+        let mut spec = random_spec(&mut rng, true);
         spec.members
             .insert("stays".to_owned(), spec.members["m0"].clone());
         let before = assign_and_check(AssignorName::Uniform, &mut spec);
@@ -152,7 +152,7 @@ fn uniform_moves_only_the_partitions_of_a_departed_member() {
 fn uniform_moves_only_the_partitions_of_a_new_member() {
     for seed in 0..400 {
         let mut rng = Rng::with_seed(seed);
-        let mut spec = random(&mut rng, true);
+        let mut spec = random_spec(&mut rng, true);
         let before = assign_and_check(AssignorName::Uniform, &mut spec);
         spec.members.insert(
             "new".to_owned(),

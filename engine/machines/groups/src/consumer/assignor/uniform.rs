@@ -36,46 +36,48 @@ fn homogeneous(
 ) -> Vec<Partitions> {
     let counts: Vec<(TopicId, u32)> = topics.iter().map(|t| (*t, spec.partitions(*t))).collect();
     let total: usize = counts.iter().map(|(_, count)| *count as usize).sum();
-    let (quota, mut longer) = (total / members.len(), total % members.len());
+    let (quota, mut remainder) = (total / members.len(), total % members.len());
     let mut free: Partitions = counts
         .iter()
         .flat_map(|(topic, count)| (0..*count).map(|partition| (*topic, partition)))
         .collect();
     let mut targets = vec![Partitions::new(); members.len()];
-    let mut desired = vec![quota; members.len()];
+    let mut remaining_quotas = vec![quota; members.len()];
     for (at, (_, member)) in members.iter().enumerate() {
         for (topic, partition) in member.current.iter() {
-            if desired[at] == 0 {
+            if remaining_quotas[at] == 0 {
                 // A member may keep one extra partition while the remainder allows it.
-                if longer == 0 || targets[at].len() > quota {
+                if remainder == 0 || targets[at].len() > quota {
                     break;
                 }
                 if free.remove(topic, partition) {
                     targets[at].insert(topic, partition);
-                    longer -= 1;
+                    remainder -= 1;
                     break;
                 }
             } else if free.remove(topic, partition) {
                 targets[at].insert(topic, partition);
-                desired[at] -= 1;
+                remaining_quotas[at] -= 1;
             }
         }
     }
     for (at, target) in targets.iter().enumerate() {
-        if longer > 0 && target.len() <= quota {
-            desired[at] += 1;
-            longer -= 1;
+        if remainder > 0 && target.len() <= quota {
+            remaining_quotas[at] += 1;
+            remainder -= 1;
         }
     }
-    let mut turns: VecDeque<usize> = (0..members.len()).filter(|at| desired[*at] > 0).collect();
+    let mut round_robin: VecDeque<usize> = (0..members.len())
+        .filter(|at| remaining_quotas[*at] > 0)
+        .collect();
     for (topic, partition) in free.iter() {
-        let at = turns
+        let at = round_robin
             .pop_front()
             .expect("the members' remaining quotas add up to the unassigned partitions");
         targets[at].insert(topic, partition);
-        desired[at] -= 1;
-        if desired[at] > 0 {
-            turns.push_back(at);
+        remaining_quotas[at] -= 1;
+        if remaining_quotas[at] > 0 {
+            round_robin.push_back(at);
         }
     }
     targets

@@ -60,7 +60,7 @@ pub(crate) struct Client {
     /// Whether the owned partitions have changed since the last heartbeat (consumer protocol).
     has_changes: bool,
     /// Whether a response was lost or failed, so that a full heartbeat is due (consumer protocol).
-    is_lost: bool,
+    needs_full_heartbeat: bool,
     /// The send time of the last request that succeeded as a member.
     confirmed_at: i64,
 }
@@ -87,7 +87,7 @@ impl Client {
             assigned_topics: None,
             target: None,
             has_changes: false,
-            is_lost: false,
+            needs_full_heartbeat: false,
             confirmed_at: i64::MIN / 2,
         }
     }
@@ -115,7 +115,7 @@ impl Client {
     }
 
     /// Applies the pending assignment when it is due.
-    pub(crate) fn settle(&mut self, now: i64) {
+    pub(crate) fn apply_due_assignment(&mut self, now: i64) {
         if self.target.as_ref().is_some_and(|(at, _)| *at <= now)
             && let Some((_, target)) = self.target.take()
         {
@@ -125,7 +125,7 @@ impl Client {
     }
 
     /// Returns the next request.
-    pub(crate) fn act(
+    pub(crate) fn next_request(
         &mut self,
         now: i64,
         random: &mut fastrand::Rng,
@@ -209,25 +209,25 @@ impl Client {
         }
     }
 
-    /// Handles the response to the request that was sent at `sent`.
+    /// Handles the response to the request that was sent at `sent_at`.
     pub(crate) fn handle_response(
         &mut self,
         now: i64,
-        sent: i64,
+        sent_at: i64,
         response: Response,
         random: &mut fastrand::Rng,
         topics: &TopicsImage,
     ) {
         match response {
             Response::MemberIdRequired { member } => self.id = member,
-            Response::Done => self.confirmed_at = sent,
-            Response::Joined(joined) => self.handle_join_response(joined, sent, topics),
+            Response::Done => self.confirmed_at = sent_at,
+            Response::Joined(joined) => self.handle_join_response(joined, sent_at, topics),
             Response::Synced { assignment, .. } => {
-                self.confirmed_at = sent;
-                let assigned = blobs::assigned(&assignment);
-                let gives_up = !self.owned.is_subset(&assigned);
+                self.confirmed_at = sent_at;
+                let assigned = blobs::assigned_partitions(&assignment);
+                let must_revoke = !self.owned.is_subset(&assigned);
                 self.owned = assigned;
-                self.phase = match gives_up {
+                self.phase = match must_revoke {
                     true => Phase::Join,
                     false => Phase::Member,
                 };
@@ -238,7 +238,7 @@ impl Client {
                 assignment,
                 ..
             } => {
-                self.confirmed_at = sent;
+                self.confirmed_at = sent_at;
                 self.id = member;
                 self.epoch = member_epoch;
                 self.phase = Phase::Member;
@@ -254,11 +254,11 @@ impl Client {
         }
     }
 
-    fn handle_join_response(&mut self, joined: JoinedGroup, sent: i64, topics: &TopicsImage) {
+    fn handle_join_response(&mut self, joined: JoinedGroup, sent_at: i64, topics: &TopicsImage) {
         self.id = joined.member;
         self.epoch = joined.generation;
         if self.kind == Kind::Cooperative {
-            self.confirmed_at = sent;
+            self.confirmed_at = sent_at;
         }
         let is_leader = joined.leader == self.id;
         let should_assign = is_leader && !joined.skip_assignment;
@@ -270,7 +270,12 @@ impl Client {
         let members: BTreeMap<String, BTreeSet<Partition>> = joined
             .members
             .iter()
-            .map(|member| (member.member.clone(), blobs::owned_of(&member.metadata)))
+            .map(|member| {
+                (
+                    member.member.clone(),
+                    blobs::owned_partitions(&member.metadata),
+                )
+            })
             .collect();
         self.phase = Phase::Sync(match should_assign {
             true => assign(&members, topics),
@@ -279,7 +284,7 @@ impl Client {
     }
 
     fn handle_error(&mut self, code: ErrorCode) {
-        self.is_lost = true;
+        self.needs_full_heartbeat = true;
         match code {
             ErrorCode::RebalanceInProgress => {
                 if self.kind == Kind::Eager {
@@ -352,8 +357,8 @@ impl Client {
                 ..self.minimal_heartbeat()
             });
         }
-        let is_lost = std::mem::take(&mut self.is_lost);
-        let sends_owned = std::mem::take(&mut self.has_changes) || is_lost;
+        let is_full = std::mem::take(&mut self.needs_full_heartbeat);
+        let sends_owned = std::mem::take(&mut self.has_changes) || is_full;
         let owned = sends_owned.then(|| {
             let mut by_topic: BTreeMap<_, Vec<u32>> = BTreeMap::new();
             for (topic, partition) in &self.owned {
@@ -366,8 +371,8 @@ impl Client {
                 .collect()
         });
         Request::ConsumerHeartbeat(ConsumerHeartbeat {
-            rebalance_timeout_ms: if is_lost { REBALANCE_MS } else { -1 },
-            subscribed_topics: is_lost.then(|| topics.by_name.keys().cloned().collect()),
+            rebalance_timeout_ms: if is_full { REBALANCE_MS } else { -1 },
+            subscribed_topics: is_full.then(|| topics.by_name.keys().cloned().collect()),
             owned,
             ..self.minimal_heartbeat()
         })
@@ -411,7 +416,7 @@ impl Client {
     /// Marks the request as lost, so that its contents are sent again.
     pub(crate) fn mark_request_lost(&mut self) {
         self.pending = None;
-        self.is_lost = true;
+        self.needs_full_heartbeat = true;
     }
 }
 

@@ -91,9 +91,9 @@ impl Ledger {
     }
 
     /// Checks the coordinator's committed offsets, and discards earlier commits.
-    pub(crate) fn check(&mut self, group: &str, found: &[DescribedOffset]) {
+    pub(crate) fn check(&mut self, group: &str, offsets: &[DescribedOffset]) {
         for ((_, partition), commits) in self.commits.iter_mut().filter(|((g, _), _)| g == group) {
-            let fetched = found
+            let fetched = offsets
                 .iter()
                 .find(|fetched| fetched.topic == partition.0 && fetched.partition == partition.1)
                 .and_then(|fetched| fetched.committed.as_ref());

@@ -26,9 +26,9 @@ const SEEDS: u64 = 8;
 const ROUNDS: usize = 4;
 const STEPS: usize = 500;
 
-struct Printed(World);
+struct TraceOnPanic(World);
 
-impl Drop for Printed {
+impl Drop for TraceOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() && std::env::var_os("MODEL_TRACE").is_some() {
             self.0.trace.iter().for_each(|line| println!("{line}"));
@@ -36,9 +36,9 @@ impl Drop for Printed {
     }
 }
 
-fn run(seed: u64, rounds: usize) -> Printed {
+fn run(seed: u64, rounds: usize) -> TraceOnPanic {
     println!("seed {seed}");
-    let mut world = Printed(World::new(seed));
+    let mut world = TraceOnPanic(World::new(seed));
     for _ in 0..rounds {
         for _ in 0..STEPS {
             world.0.step();

@@ -10,7 +10,7 @@ use millrace_model::{
 };
 
 /// A client ends its transaction within this time, or it times out.
-const MAX_MS: i64 = 5_000;
+const TRANSACTION_TIMEOUT_MS: i64 = 5_000;
 
 struct Transaction {
     /// The request that staged its offset.
@@ -43,7 +43,7 @@ impl Transactions {
         let transaction = Transaction {
             staged: ticket,
             result: TransactionResult::Abort,
-            due: now + random.i64(0..MAX_MS),
+            due: now + random.i64(0..TRANSACTION_TIMEOUT_MS),
             end: None,
         };
         self.open.insert(producer, transaction);

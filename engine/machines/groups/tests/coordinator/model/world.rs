@@ -12,7 +12,7 @@ use millrace_model::{ErrorCode, Timestamp, TopicId};
 use super::blobs::Partition;
 use super::client::{Client, Kind, Outgoing, REBALANCE_MS, SESSION_MS};
 use super::ledger::Ledger;
-use super::log::{self, replayed};
+use super::log::{self, replay};
 use super::transactions::Transactions;
 
 /// The groups and the kinds of members in each.
@@ -98,13 +98,13 @@ impl World {
             55..75 => self.stop_client(),
             75..95 => self.pause_client(),
             95..100 => self.expand_topic(),
-            100..103 => self.jump(),
+            100..103 => self.jump_clock(),
             103..108 => self.crash(),
             108..111 => self.fail_write(),
             111..115 => self.checkpoint(),
             _ => {}
         }
-        self.pass(20..400);
+        self.advance_time(20..400);
     }
 
     /// Runs without changes until convergence, then checks that every partition is read and
@@ -116,7 +116,7 @@ impl World {
         self.clients.retain(|client| !client.is_stopped());
         let end = self.now + CONVERGENCE_MS;
         while self.now < end {
-            self.pass(20..400);
+            self.advance_time(20..400);
         }
         let is_overdue = |(_, since): &(Option<String>, i64)| self.now - since > MAX_WAIT_MS;
         assert!(!self.open.values().any(is_overdue), "{:?}", self.open);
@@ -133,7 +133,7 @@ impl World {
         self.event_counts.acknowledged = self.ledger.acknowledged;
     }
 
-    fn pass(&mut self, millis: std::ops::Range<i64>) {
+    fn advance_time(&mut self, millis: std::ops::Range<i64>) {
         self.now += self.random.i64(millis);
         while self
             .in_flight
@@ -169,7 +169,7 @@ impl World {
         if client.next_at > now {
             return;
         }
-        client.settle(now);
+        client.apply_due_assignment(now);
         if let Some((ticket, since)) = client.pending {
             // The request timed out, or its connection broke.
             if now - since > MAX_WAIT_MS || self.random.u32(..2_000) == 0 {
@@ -184,7 +184,7 @@ impl World {
         client.next_at = now + self.random.i64(100..1_500);
         let topics = Arc::clone(&self.topics);
         let ledger = &mut self.ledger;
-        let outgoing = client.act(now, &mut self.random, &topics, || ledger.next_offset());
+        let outgoing = client.next_request(now, &mut self.random, &topics, || ledger.next_offset());
         if let Some(outgoing) = outgoing {
             self.send(at, outgoing);
         }
@@ -351,7 +351,7 @@ impl World {
     }
 
     /// Jumps the clock as if the host had slept, so that all timeouts expire.
-    fn jump(&mut self) {
+    fn jump_clock(&mut self) {
         self.now += self.random.i64(5_000..60_000);
     }
 
@@ -392,7 +392,7 @@ impl World {
         while !self.in_flight.is_empty() {
             self.complete_write();
         }
-        let parts = log::parts(self.coordinator.snapshot(), 5);
+        let parts = log::split_checkpoint(self.coordinator.snapshot(), 5);
         match self.random.usize(..=2 * parts.len()) {
             written if written < parts.len() => self.log.extend(parts.into_iter().take(written)),
             _ => self.log = parts,
@@ -405,7 +405,7 @@ impl World {
         self.wake_at = None;
         self.transactions.retry_pending();
         let seed = self.random.u64(..);
-        self.coordinator = replayed(&self.settings, seed, &self.log);
+        self.coordinator = replay(&self.settings, seed, &self.log);
         self.load();
     }
 
@@ -444,21 +444,21 @@ impl World {
     /// Returns whether the client's claims can be checked. Two processes with the same instance id
     /// may each keep reading until they learn that they were replaced.
     fn is_checkable(&self, client: &Client) -> bool {
-        let is_double =
+        let has_same_instance =
             |other: &&Client| other.group == client.group && other.instance == client.instance;
-        client.instance.is_none() || self.clients.iter().filter(is_double).count() == 1
+        client.instance.is_none() || self.clients.iter().filter(has_same_instance).count() == 1
     }
 
     fn check_all_partitions_owned(&mut self, group: &str) {
         let described = self.describe(group);
-        let of_group = || self.clients.iter().filter(|client| client.group == group);
-        if of_group().next().is_none() {
+        let group_clients = || self.clients.iter().filter(|client| client.group == group);
+        if group_clients().next().is_none() {
             return;
         }
-        let read: BTreeSet<&Partition> = of_group().flat_map(|c| c.claims(self.now)).collect();
+        let read: BTreeSet<&Partition> = group_clients().flat_map(|c| c.claims(self.now)).collect();
         let by_name = self.topics.by_name.iter();
         let total: usize = by_name.map(|(_, topic)| topic.partitions as usize).sum();
-        let members: Vec<_> = of_group()
+        let members: Vec<_> = group_clients()
             .map(|client| (&client.name, client.kind, client.claims(self.now).count()))
             .collect();
         assert_eq!(
@@ -538,7 +538,7 @@ impl World {
 
     fn check_replay(&self) {
         let in_flight = self.in_flight.iter().map(|(_, _, batch)| batch);
-        let recovered = replayed(&self.settings, 0, self.log.iter().chain(in_flight));
+        let recovered = replay(&self.settings, 0, self.log.iter().chain(in_flight));
         assert!(
             recovered.snapshot() == self.coordinator.snapshot(),
             "a replay differs"

@@ -11,7 +11,7 @@
 //! - `commit member=M gen=N retention=MS a-0=5 a-1=7@3:text`
 //! - `fetch a-0 a-1 stable`. Without `stable`, open transactions are ignored.
 //! - `delete-offsets a-0`, `delete`, `describe [classic|consumer]`, `list`
-//! - `heartbeat member=M epoch=N topics=a+b regex=R assignor=A owned=a-0+a-1 rebalance=MS rack=R`
+//! - `beat member=M epoch=N topics=a+b regex=R assignor=A owned=a-0+a-1 rebalance=MS rack=R`
 //! - `stage producer=7/0 ...` commits offsets in a transaction. `end TICKET 7/0 commit` or `abort`
 //!   ends the transaction and takes no group.
 

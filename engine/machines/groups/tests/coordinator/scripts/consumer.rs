@@ -90,8 +90,9 @@ impl Scripted for Machine {
             }
             ["join" | "beat", ..] => {
                 let request = self.heartbeat(words);
-                let fresh = format!("given-{}", self.now.0);
-                self.group.heartbeat(&context, &client, &request, &fresh)
+                let new_member = format!("given-{}", self.now.0);
+                self.group
+                    .heartbeat(&context, &client, &request, &new_member)
             }
             ["commit", member, epoch, ref committed @ ..] => {
                 let committed = committed
@@ -108,9 +109,9 @@ impl Scripted for Machine {
                 return vec![format_check(checked)];
             }
             ["classic-join", ..] => {
-                let fresh = format!("given-{}", self.now.0);
+                let new_member = format!("given-{}", self.now.0);
                 self.group
-                    .join_classic(&context, &client, &join(words), &fresh)
+                    .join_classic(&context, &client, &join(words), &new_member)
             }
             ["classic-sync", member, generation, ref protocol @ ..] => {
                 let request = SyncGroup {
@@ -122,7 +123,7 @@ impl Scripted for Machine {
                     protocol_name: protocol.first().map(|name| (*name).to_owned()),
                     assignments: Vec::new(),
                 };
-                unrecorded(self.group.sync_classic(&context, &request))
+                without_records(self.group.sync_classic(&context, &request))
             }
             ["classic-beat", member, generation] => {
                 let request = Heartbeat {
@@ -132,24 +133,27 @@ impl Scripted for Machine {
                     instance: None,
                     can_wait: true,
                 };
-                unrecorded(self.group.heartbeat_classic(&context, &request))
+                without_records(self.group.heartbeat_classic(&context, &request))
             }
             ["remove", ref members @ ..] => {
                 let request = LeaveGroup {
                     group: "g".to_owned(),
-                    members: members.iter().map(|member| leaving(member)).collect(),
+                    members: members
+                        .iter()
+                        .map(|member| parse_leaving_member(member))
+                        .collect(),
                 };
                 Ok(self.group.leave_group(&context, &request))
             }
             ["classic-group", generation, ref members @ ..] => {
-                let plain = ExportedClassicGroup {
+                let exported = ExportedClassicGroup {
                     generation: generation.parse().unwrap(),
                     members: members
                         .iter()
                         .map(|member| parse_classic_member(member))
                         .collect(),
                 };
-                return match ConsumerGroup::from_classic(&context, "g", &plain) {
+                return match ConsumerGroup::from_classic(&context, "g", &exported) {
                     Ok((group, records)) => {
                         self.group = group;
                         self.shadow = ConsumerGroup::new("g");
@@ -168,7 +172,7 @@ impl Scripted for Machine {
                 let mut lines = vec![self.format_response(&response)];
                 lines.extend(self.format_records(&records));
                 if self.group.should_downgrade(&context) {
-                    lines.push("all who are left are classic".to_owned());
+                    lines.push("only classic members remain".to_owned());
                 }
                 lines
             }
@@ -248,9 +252,9 @@ impl Machine {
     }
 
     fn downgrade(&mut self, context: &RequestContext<'_>) -> Vec<String> {
-        let (plain, records) = self.group.to_classic(context);
-        let mut lines = vec![format!("generation {}", plain.generation)];
-        for member in &plain.members {
+        let (exported, records) = self.group.to_classic(context);
+        let mut lines = vec![format!("generation {}", exported.generation)];
+        for member in &exported.members {
             let assignment = ConsumerProtocolAssignment::decode(&member.assignment).unwrap();
             let protocols = member.protocols.iter().map(|(name, _)| name.as_str());
             lines.push(format!(
@@ -285,7 +289,7 @@ impl Machine {
                 entries.collect::<Vec<_>>().join(";")
             };
             lines.push(format!(
-                "{}{} epoch={} reads [{}] shall read [{}]",
+                "{}{} epoch={} reads [{}] target [{}]",
                 member.member,
                 if member.is_classic { " (classic)" } else { "" },
                 member.member_epoch,
@@ -417,7 +421,7 @@ impl Machine {
     }
 }
 
-fn unrecorded(response: Result<Response, Failure>) -> Result<Outcome, Failure> {
+fn without_records(response: Result<Response, Failure>) -> Result<Outcome, Failure> {
     response.map(|response| Outcome {
         response,
         records: Vec::new(),
@@ -479,7 +483,7 @@ fn policy(text: &str) -> MigrationPolicy {
     }
 }
 
-fn leaving(text: &str) -> LeavingMember {
+fn parse_leaving_member(text: &str) -> LeavingMember {
     let (member, instance) = match text.split_once('/') {
         Some((member, instance)) => (member, Some(instance.to_owned())),
         None => (text, None),

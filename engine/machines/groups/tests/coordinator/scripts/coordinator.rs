@@ -15,7 +15,7 @@ use millrace_groups::{
 };
 use millrace_model::{ErrorCode, Timestamp};
 
-use super::log::{self, replayed};
+use super::log::{self, replay};
 use super::{Scripted, command, show};
 
 pub(crate) struct Machine {
@@ -158,7 +158,7 @@ impl Machine {
 
     fn restart(&mut self, now: Timestamp, lines: &mut Vec<String>) {
         self.seed += 1;
-        self.coordinator = replayed(&self.settings, self.seed, &self.log);
+        self.coordinator = replay(&self.settings, self.seed, &self.log);
         (self.is_holding, self.has_failed) = (false, false);
         self.load(now, lines);
     }
@@ -174,14 +174,14 @@ impl Machine {
         let in_flight = self.in_flight.iter().map(|(_, batch)| batch);
         let mut log: Vec<LogBatch> = self.log.iter().chain(in_flight).cloned().collect();
         let read = |log: &[LogBatch]| {
-            let snapshot = replayed(&self.settings, 0, log).snapshot();
+            let snapshot = replay(&self.settings, 0, log).snapshot();
             snapshot.iter().map(log::read).collect::<Vec<_>>()
         };
         let snapshot = self.coordinator.snapshot();
         let expected: Vec<_> = snapshot.iter().map(log::read).collect();
         assert_eq!(read(&log), expected, "from the log");
         assert_eq!(read(&snapshot), expected, "from the snapshot");
-        for part in log::parts(snapshot, 1) {
+        for part in log::split_checkpoint(snapshot, 1) {
             log.push(part);
             assert_eq!(read(&log), expected, "from a truncated checkpoint");
         }

@@ -71,7 +71,7 @@ pub(crate) fn effect(effect: &Effect, names: &mut Names, topics: &TopicsImage) -
             lines
         }
         Effect::Respond { ticket, response } => {
-            let text = respond(response, topics);
+            let text = format_response(response, topics);
             vec![names.shorten(&format!("{}: {text}", ticket.0))]
         }
     }
@@ -113,7 +113,9 @@ fn record(record: &GroupRecord, topics: &TopicsImage) -> String {
             member,
             value,
         } => {
-            let value = value.as_ref().map(|value| owned(&value.partitions, topics));
+            let value = value
+                .as_ref()
+                .map(|value| format_partitions(&value.partitions, topics));
             format!("target {group} {member} {}", text(value))
         }
         GroupRecord::CurrentMember {
@@ -137,7 +139,7 @@ fn record(record: &GroupRecord, topics: &TopicsImage) -> String {
 }
 
 fn offset(value: &OffsetValue) -> String {
-    let mut text = committed(&value.committed);
+    let mut text = format_committed_offset(&value.committed);
     write!(text, " at={}", value.commit_timestamp).unwrap();
     if let Some(expires_at) = value.expire_timestamp {
         write!(text, " expires={expires_at}").unwrap();
@@ -145,7 +147,7 @@ fn offset(value: &OffsetValue) -> String {
     text
 }
 
-fn committed(committed: &CommittedOffset) -> String {
+fn format_committed_offset(committed: &CommittedOffset) -> String {
     let mut text = committed.offset.to_string();
     if let Some(epoch) = committed.leader_epoch {
         write!(text, "@{epoch}").unwrap();
@@ -199,16 +201,16 @@ fn current(value: &CurrentMemberValue, topics: &TopicsImage) -> String {
         value.epoch,
         value.previous_epoch,
         value.state,
-        owned(&value.assigned, topics)
+        format_partitions(&value.assigned, topics)
     );
     if !value.pending_revocation.is_empty() {
-        let pending = owned(&value.pending_revocation, topics);
+        let pending = format_partitions(&value.pending_revocation, topics);
         write!(text, " revoking {pending}").unwrap();
     }
     text
 }
 
-fn owned(assignment: &[OwnedPartitions], topics: &TopicsImage) -> String {
+fn format_partitions(assignment: &[OwnedPartitions], topics: &TopicsImage) -> String {
     let mut entries = Vec::new();
     for owned in assignment {
         let name = topics.by_id.get(&owned.topic).map_or("?", String::as_str);
@@ -217,7 +219,7 @@ fn owned(assignment: &[OwnedPartitions], topics: &TopicsImage) -> String {
     format!("[{}]", entries.join(" "))
 }
 
-fn respond(response: &Response, topics: &TopicsImage) -> String {
+fn format_response(response: &Response, topics: &TopicsImage) -> String {
     match response {
         Response::Failed(failure) => failure.code.name().to_owned(),
         Response::MemberIdRequired { member } => format!("MEMBER_ID_REQUIRED {member}"),
@@ -257,7 +259,7 @@ fn respond(response: &Response, topics: &TopicsImage) -> String {
         } => {
             let mut text = format!("beat {member} epoch={member_epoch}");
             if let Some(assignment) = assignment {
-                write!(text, " {}", owned(assignment, topics)).unwrap();
+                write!(text, " {}", format_partitions(assignment, topics)).unwrap();
             }
             text
         }
@@ -268,7 +270,7 @@ fn respond(response: &Response, topics: &TopicsImage) -> String {
                 let value = match offset.error {
                     ErrorCode::None => {
                         let value = offset.committed.as_ref();
-                        value.map_or("-".to_owned(), committed)
+                        value.map_or("-".to_owned(), format_committed_offset)
                     }
                     error => {
                         assert_eq!(offset.committed, None, "an error comes without an offset");
@@ -324,7 +326,7 @@ fn format_description(group: &DescribedGroup, topics: &TopicsImage) -> String {
                             partitions: partitions.clone(),
                         })
                         .collect();
-                    self::owned(&owned, topics)
+                    self::format_partitions(&owned, topics)
                 };
                 write!(
                     text,

@@ -16,9 +16,9 @@ use world::{EventCounts, World};
 const SEEDS: u64 = 30;
 const STEPS: usize = 400;
 
-struct Printed(World);
+struct TraceOnPanic(World);
 
-impl Drop for Printed {
+impl Drop for TraceOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() && std::env::var_os("MODEL_TRACE").is_some() {
             self.0.trace.iter().for_each(|line| println!("{line}"));
@@ -26,12 +26,12 @@ impl Drop for Printed {
     }
 }
 
-fn run(seed: u64) -> Printed {
-    let mut world = Printed(World::new(seed));
+fn run(seed: u64) -> TraceOnPanic {
+    let mut world = TraceOnPanic(World::new(seed));
     for _ in 0..STEPS {
         world.0.step();
     }
-    world.0.end();
+    world.0.finish();
     world
 }
 
@@ -48,16 +48,16 @@ fn memory_and_log_match_the_model() {
     }
     let sum = |times: fn(&EventCounts) -> usize| event_counts.iter().map(times).sum::<usize>();
     if seeds.len() > 1 {
-        let min = [
+        let totals = [
             sum(|event_counts| event_counts.restarts),
             sum(|event_counts| event_counts.checkpoints),
-            sum(|event_counts| event_counts.cut_off),
+            sum(|event_counts| event_counts.interrupted_checkpoints),
             sum(|event_counts| event_counts.expired),
             sum(|event_counts| event_counts.committed_by_marker),
             sum(|event_counts| event_counts.superseded),
         ];
-        let has_coverage = min.iter().all(|times| *times > 5 * seeds.len());
-        assert!(has_coverage, "insufficient coverage: {min:?}");
+        let has_coverage = totals.iter().all(|times| *times > 5 * seeds.len());
+        assert!(has_coverage, "insufficient coverage: {totals:?}");
     }
 }
 
@@ -76,8 +76,8 @@ fn planted_faults_are_detected() {
         Planted::MarkerOverridesCommit,
     ] {
         plant(Some(fault));
-        let is_noticed = (0..SEEDS).any(|seed| std::panic::catch_unwind(|| run(seed)).is_err());
+        let is_detected = (0..SEEDS).any(|seed| std::panic::catch_unwind(|| run(seed)).is_err());
         plant(None);
-        assert!(is_noticed, "{fault:?}");
+        assert!(is_detected, "{fault:?}");
     }
 }

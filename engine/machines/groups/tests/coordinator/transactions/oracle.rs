@@ -108,22 +108,22 @@ impl Offsets {
 pub(crate) struct Oracle {
     durable: Offsets,
     in_flight: Vec<(u64, Event, i64)>,
-    pub(crate) now: Offsets,
+    pub(crate) current: Offsets,
     /// The last write that changed a group.
     latest_writes: BTreeMap<&'static str, u64>,
 }
 
 impl Oracle {
     pub(crate) fn append(&mut self, write: u64, event: Event, at: i64) {
-        for group in self.now.groups_of(event) {
+        for group in self.current.groups_of(event) {
             self.latest_writes.insert(group, write);
         }
-        self.now.apply(event, at);
+        self.current.apply(event, at);
         self.in_flight.push((write, event, at));
     }
 
     /// Marks the writes below this number as durable.
-    pub(crate) fn written(&mut self, end: u64) {
+    pub(crate) fn mark_durable(&mut self, end: u64) {
         self.durable = self.after(end);
         self.in_flight.retain(|(write, ..)| *write >= end);
     }
@@ -131,7 +131,7 @@ impl Oracle {
     /// Discards all writes in flight.
     pub(crate) fn crash(&mut self) {
         self.in_flight.clear();
-        self.now = self.durable.clone();
+        self.current = self.durable.clone();
         self.latest_writes.clear();
     }
 
@@ -144,7 +144,7 @@ impl Oracle {
     }
 
     /// Returns the number of writes that must be durable before a response about the group.
-    pub(crate) fn writes_of(&self, group: &str) -> u64 {
+    pub(crate) fn required_writes(&self, group: &str) -> u64 {
         self.latest_writes.get(group).map_or(0, |write| write + 1)
     }
 }

@@ -13,7 +13,7 @@ use millrace_model::{
     TransactionMarker, TransactionResult,
 };
 
-use super::log::{self, replayed};
+use super::log::{self, replay};
 use super::oracle::{Event, Key, Oracle};
 
 const GROUPS: [&str; 3] = ["f", "g", "h"];
@@ -38,7 +38,7 @@ pub(crate) struct World {
     waiting: BTreeMap<Ticket, (Response, u64)>,
     epochs: [i16; PRODUCERS],
     /// An earlier commit that may be repeated.
-    before: Option<CommitOffset>,
+    earlier_commit: Option<CommitOffset>,
     oracle: Oracle,
     pub(crate) trace: Vec<String>,
     pub(crate) event_counts: EventCounts,
@@ -49,7 +49,7 @@ pub(crate) struct World {
 pub(crate) struct EventCounts {
     pub(crate) restarts: usize,
     pub(crate) checkpoints: usize,
-    pub(crate) cut_off: usize,
+    pub(crate) interrupted_checkpoints: usize,
     pub(crate) expired: usize,
     pub(crate) committed_by_marker: usize,
     pub(crate) superseded: usize,
@@ -74,7 +74,7 @@ impl World {
             next_ticket: 0,
             waiting: BTreeMap::new(),
             epochs: [0; PRODUCERS],
-            before: None,
+            earlier_commit: None,
             oracle: Oracle::default(),
             trace: Vec::new(),
             event_counts: EventCounts::default(),
@@ -103,22 +103,22 @@ impl World {
         // Most steps happen within the same millisecond.
         let is_long = self.random.u8(..16) == 0;
         let max_ms = if is_long { RETENTION_MS } else { 1 };
-        self.pass(max_ms);
+        self.advance_time(max_ms);
         let group = self.random_group();
         self.fetch(group);
         self.check();
     }
 
     /// Checks that no state remains after all transactions have ended and all offsets have expired.
-    pub(crate) fn end(&mut self) {
+    pub(crate) fn finish(&mut self) {
         for producer in 0..PRODUCERS {
             self.end_transaction(producer, true);
         }
-        self.event_counts.committed_by_marker = self.oracle.now.committed_by_marker;
-        self.event_counts.superseded = self.oracle.now.superseded;
+        self.event_counts.committed_by_marker = self.oracle.current.committed_by_marker;
+        self.event_counts.superseded = self.oracle.current.superseded;
         let end = self.now + 3 * RETENTION_MS;
         while self.now < end {
-            self.pass(RETENTION_MS / 4);
+            self.advance_time(RETENTION_MS / 4);
         }
         assert_eq!(self.coordinator.groups(), 0);
         assert!(self.coordinator.snapshot().is_empty());
@@ -220,7 +220,7 @@ impl World {
     fn checkpoint(&mut self) {
         self.complete_writes(self.in_flight.len());
         let max = self.random.usize(1..5);
-        let parts = log::parts(self.coordinator.snapshot(), max);
+        let parts = log::split_checkpoint(self.coordinator.snapshot(), max);
         let written = match self.random.bool() {
             true => parts.len(),
             false => self.random.usize(..=parts.len()),
@@ -232,7 +232,7 @@ impl World {
             self.event_counts.checkpoints += 1;
         } else {
             self.log.extend(parts.into_iter().take(written));
-            self.event_counts.cut_off += usize::from(written > 0);
+            self.event_counts.interrupted_checkpoints += usize::from(written > 0);
             self.crash();
         }
     }
@@ -246,7 +246,7 @@ impl World {
         self.oracle.crash();
         self.trace.push(format!("{} crash", self.now));
         self.event_counts.restarts += 1;
-        self.coordinator = replayed(&self.settings, 0, &self.log);
+        self.coordinator = replay(&self.settings, 0, &self.log);
         self.load();
     }
 
@@ -260,13 +260,13 @@ impl World {
         self.check_topic_deletion(appended);
     }
 
-    fn pass(&mut self, max_ms: i64) {
+    fn advance_time(&mut self, max_ms: i64) {
         self.now += self.random.i64(0..=max_ms);
         let count = self.random.usize(..=self.in_flight.len());
         self.complete_writes(count);
         if self.wake_at.is_some_and(|at| at <= self.now) {
             self.wake_at = None;
-            let oracle = &self.oracle.now;
+            let oracle = &self.oracle.current;
             let committed = oracle.committed.iter();
             let old = committed.filter(|(_, sent)| self.now - sent.at >= RETENTION_MS);
             let may_expire: BTreeSet<Key> = old
@@ -274,7 +274,7 @@ impl World {
                 .filter(|key| !oracle.is_pending(*key))
                 .collect();
             let appended = self.handle_input(Input::Tick);
-            let expired = self.remove(appended);
+            let expired = self.record_removals(appended);
             assert!(
                 expired.is_subset(&may_expire),
                 "{expired:?} of {may_expire:?}"
@@ -285,9 +285,9 @@ impl World {
 
     fn fetch(&mut self, group: &'static str) {
         let require_stable = self.random.bool();
-        let is_of_all = self.random.bool();
-        let offsets = &self.oracle.now;
-        let keys: Vec<Key> = match is_of_all {
+        let fetches_all = self.random.bool();
+        let offsets = &self.oracle.current;
+        let keys: Vec<Key> = match fetches_all {
             true => offsets.keys().into_iter().collect(),
             false => TOPICS.map(|(topic, _)| (group, topic, 0)).to_vec(),
         };
@@ -306,7 +306,7 @@ impl World {
         });
         let is_reported = |offset: &DescribedOffset| {
             let is_empty = offset.committed.is_none() && offset.error == ErrorCode::None;
-            !is_of_all || !is_empty
+            !fetches_all || !is_empty
         };
         let response = Response::Offsets(described.filter(is_reported).collect());
         let partitions = keys.iter().map(|key| (key.1.to_owned(), vec![key.2]));
@@ -314,24 +314,24 @@ impl World {
             group: group.to_owned(),
             member: None,
             member_epoch: -1,
-            partitions: (!is_of_all).then(|| partitions.collect()),
+            partitions: (!fetches_all).then(|| partitions.collect()),
             require_stable,
         });
-        let required_writes = self.oracle.writes_of(group);
+        let required_writes = self.oracle.required_writes(group);
         let appended = self.call(request, response, required_writes);
         assert_eq!(appended, [], "reading changes nothing");
     }
 
     /// Checks the current state, and the state that a successor would have at every crash point.
     fn check(&self) {
-        assert_eq!(visible(&self.coordinator), self.oracle.now.visible());
+        assert_eq!(visible(&self.coordinator), self.oracle.current.visible());
         for surviving_writes in 0..=self.in_flight.len() {
             let in_flight = self
                 .in_flight
                 .iter()
                 .take(surviving_writes)
                 .map(|(_, batch)| batch);
-            let recovered = replayed(&self.settings, 0, self.log.iter().chain(in_flight));
+            let recovered = replay(&self.settings, 0, self.log.iter().chain(in_flight));
             let expected = self.oracle.after(self.durable + surviving_writes as u64);
             assert_eq!(visible(&recovered), expected.visible(), "after a crash");
             if surviving_writes == self.in_flight.len() {
@@ -393,8 +393,8 @@ impl World {
                     self.in_flight.push_back((write, batch));
                 }
                 Effect::Respond { ticket, response } => {
-                    let (reply, required_writes) = self.waiting.remove(&ticket).unwrap();
-                    assert_eq!(response, reply);
+                    let (expected, required_writes) = self.waiting.remove(&ticket).unwrap();
+                    assert_eq!(response, expected);
                     assert!(
                         self.durable >= required_writes,
                         "{response:?} is not durable"
@@ -419,18 +419,18 @@ impl World {
         let written = self.in_flight.drain(..count).map(|(_, batch)| batch);
         self.log.extend(written);
         self.durable += count as u64;
-        self.oracle.written(self.durable);
+        self.oracle.mark_durable(self.durable);
     }
 
     /// Checks that exactly the offsets of deleted topics are removed.
     fn check_topic_deletion(&mut self, appended: Vec<(u64, LogBatch)>) {
         let topics = Arc::clone(&self.topics);
         let expected = self.keys_of(|(_, topic, _)| !topics.by_name.contains_key(*topic));
-        assert_eq!(self.remove(appended), expected);
+        assert_eq!(self.record_removals(appended), expected);
     }
 
     /// Records the offsets that the state machine removed on its own.
-    fn remove(&mut self, appended: Vec<(u64, LogBatch)>) -> BTreeSet<Key> {
+    fn record_removals(&mut self, appended: Vec<(u64, LogBatch)>) -> BTreeSet<Key> {
         let mut removed = BTreeSet::new();
         for (write, batch) in appended {
             let (_, records) = log::read(&batch);
@@ -454,10 +454,10 @@ impl World {
 
     /// Returns new or repeated offsets and their expected error codes.
     fn random_offsets(&mut self) -> (CommitOffset, Vec<ErrorCode>) {
-        let before = self.before.take_if(|_| self.random.bool());
-        let commit = before.unwrap_or_else(|| self.new_offsets());
+        let earlier_commit = self.earlier_commit.take_if(|_| self.random.bool());
+        let commit = earlier_commit.unwrap_or_else(|| self.new_offsets());
         if self.random.bool() {
-            self.before = Some(commit.clone());
+            self.earlier_commit = Some(commit.clone());
         }
         let result_of =
             |offset: &PartitionCommit| match self.topics.by_name.contains_key(&offset.topic) {
@@ -498,7 +498,7 @@ impl World {
     }
 
     fn keys_of(&self, predicate: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
-        let keys = self.oracle.now.keys();
+        let keys = self.oracle.current.keys();
         keys.into_iter().filter(predicate).collect()
     }
 }

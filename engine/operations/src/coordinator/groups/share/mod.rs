@@ -66,7 +66,7 @@ impl ShareChanges {
     }
 
     /// Reports committed changes. If that fails, the next coordinator sends them again.
-    async fn committed(&self, shard: &Shard, changes: Vec<PendingChange>) {
+    async fn report_committed(&self, shard: &Shard, changes: Vec<PendingChange>) {
         self.call(shard, ShareOperation::Committed(changes)).await;
     }
 

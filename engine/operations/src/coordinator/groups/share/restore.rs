@@ -29,11 +29,15 @@ pub(crate) fn start(shard: &Rc<Shard>, group: &str, logs: impl Iterator<Item = L
     if attempts.borrow().len() >= MAX_ATTEMPTS || !attempts.borrow_mut().insert(key.clone()) {
         return;
     }
-    let task = Rc::clone(shard);
+    let task_shard = Rc::clone(shard);
     shard.spawn(async move {
-        Box::pin(attempt(&task, &key.0, logs)).await;
+        Box::pin(attempt(&task_shard, &key.0, logs)).await;
         sleep(PAUSE).await;
-        task.service::<Queues>().restoring.borrow_mut().remove(&key);
+        task_shard
+            .service::<Queues>()
+            .restoring
+            .borrow_mut()
+            .remove(&key);
     });
 }
 

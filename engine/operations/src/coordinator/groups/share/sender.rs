@@ -77,7 +77,7 @@ async fn send(
         .into_iter()
         .zip(&results)
         .filter_map(|(change, result)| result.is_ok().then_some(change));
-    changes.committed(shard, committed.collect()).await;
+    changes.report_committed(shard, committed.collect()).await;
     results.into_iter().try_for_each(|result| result.map(drop))
 }
 

@@ -23,7 +23,7 @@ use millrace_security::sasl::Mechanism;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::changes::{done, intent};
+use super::changes::{change_response, intent};
 use super::problem::Problem;
 use super::{ApiResult, Request, body, json};
 
@@ -69,7 +69,7 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     let names = users::names(shard, &caller)?;
     let acls = rules::find(shard, &caller, &AclFilter::ALL)?;
     let user = |name: &String| {
-        let logins = users::logins(shard, &caller, name)?;
+        let logins = users::credential_parameters(shard, &caller, name)?;
         Ok(User {
             name: name.clone(),
             mechanisms: logins
@@ -104,7 +104,7 @@ pub(super) async fn create_user(request: &Request<'_>) -> ApiResult {
     };
     // Basic authentication and credentials files separate the name from the password by a colon.
     if name.is_empty() || name.contains(|c: char| c == ':' || c.is_control()) {
-        return Err(Problem::query(
+        return Err(Problem::bad_request(
             "a user name must not be empty or contain colons or control characters",
         ));
     }
@@ -114,7 +114,7 @@ pub(super) async fn create_user(request: &Request<'_>) -> ApiResult {
         users::create(request.shard, &request.caller(), &name, credentials, role).await?;
     }
     let command = commands::with_name("user create", &name, flags);
-    Ok(json(&done(request, Some(command))))
+    Ok(json(&change_response(request, Some(command))))
 }
 
 /// `PATCH users`.
@@ -126,7 +126,7 @@ pub(super) async fn change_password(request: &Request<'_>) -> ApiResult {
         users::change_password(request.shard, &request.caller(), &name, credentials).await?;
     }
     let command = commands::with_name("user password", &name, &[]);
-    Ok(json(&done(request, Some(command))))
+    Ok(json(&change_response(request, Some(command))))
 }
 
 /// `DELETE users`.
@@ -136,7 +136,7 @@ pub(super) async fn delete_user(request: &Request<'_>) -> ApiResult {
         users::delete(request.shard, &request.caller(), &name).await?;
     }
     let command = commands::with_name("user delete", &name, &[]);
-    Ok(json(&done(request, Some(command))))
+    Ok(json(&change_response(request, Some(command))))
 }
 
 /// `POST acls`.
@@ -147,7 +147,7 @@ pub(super) async fn add_acl(request: &Request<'_>) -> ApiResult {
     if intent(request) == Intent::Apply {
         rules::replace(request.shard, &request.caller(), Vec::new(), vec![acl]).await?;
     }
-    Ok(json(&done(request, command)))
+    Ok(json(&change_response(request, command)))
 }
 
 /// `DELETE acls`.
@@ -160,7 +160,7 @@ pub(super) async fn remove_acl(request: &Request<'_>) -> ApiResult {
             return Err(Rejection::new(ErrorCode::ResourceNotFound, "there is no such ACL").into());
         }
     }
-    Ok(json(&done(
+    Ok(json(&change_response(
         request,
         commands::acl("remove", describe(&acl)),
     )))
@@ -176,7 +176,7 @@ fn authorized_body<T: DeserializeOwned>(request: &Request<'_>) -> Result<T, Prob
 
 fn secret(password: String) -> Result<Secret, Problem> {
     match password.is_empty() || password.contains(char::is_control) {
-        true => Err(Problem::query(
+        true => Err(Problem::bad_request(
             "a password must not be empty or contain control characters",
         )),
         false => Ok(Secret::new(password.into_bytes())),
@@ -209,7 +209,7 @@ fn one_of<T: Copy + ToString>(choices: &[T], field: &str, text: &str) -> Result<
     let names: Vec<String> = choices.iter().map(T::to_string).collect();
     match names.iter().position(|it| it.eq_ignore_ascii_case(text)) {
         Some(at) => Ok(choices[at]),
-        None => Err(Problem::query(format!(
+        None => Err(Problem::bad_request(format!(
             "`{field}` must be one of {}",
             names.join(", ")
         ))),

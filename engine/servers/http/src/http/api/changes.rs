@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use millrace_console::commands;
 use millrace_console::record::{LISTED_BYTES, Long};
-use millrace_console::responses::{Done, ProducedRecord, Reset, ResetRow};
+use millrace_console::responses::{ChangeResponse, ProducedRecord, Reset, ResetRow};
 use millrace_console::time;
 use millrace_model::text::unhex;
 use millrace_model::{
     ErrorCode, LogId, Offset, PartitionId, Timestamp, is_internal_topic, partition_of_key,
 };
 use millrace_operations::operations::Intent;
-use millrace_operations::operations::browse::{Direction, From};
+use millrace_operations::operations::browse::{Direction, StartPosition};
 use millrace_operations::operations::names::TopicRef;
 use millrace_operations::operations::produce::NewRecord;
 use millrace_operations::operations::records::Position;
@@ -84,8 +84,8 @@ pub(super) fn intent(request: &Request<'_>) -> Intent {
     Intent::from_validate_only(request.query.has("plan"))
 }
 
-pub(super) fn done(request: &Request<'_>, command: Option<String>) -> Done {
-    Done {
+pub(super) fn change_response(request: &Request<'_>, command: Option<String>) -> ChangeResponse {
+    ChangeResponse {
         done: intent(request) == Intent::Apply,
         command,
     }
@@ -99,7 +99,7 @@ fn settings(configs: BTreeMap<String, Value>) -> Result<Vec<Change>, Problem> {
             Value::String(text) => Some(text),
             Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
             _ => {
-                return Err(Problem::query(format!(
+                return Err(Problem::bad_request(format!(
                     "the value of `{name}` must be a string"
                 )));
             }
@@ -132,7 +132,7 @@ pub(super) async fn create(request: &Request<'_>) -> ApiResult {
         settings,
     };
     topics::create(request.shard, &request.caller(), topic, intent(request)).await?;
-    Ok(json(&done(request, Some(command))))
+    Ok(json(&change_response(request, Some(command))))
 }
 
 /// Returns the topic with this name if it still has the ID that the client saw.
@@ -140,7 +140,7 @@ fn topic_with_id(request: &Request<'_>, name: &str, id: &str) -> Result<ClusterT
     let topic = topics::describe(request.shard, &request.caller(), name)?;
     match topic.id.to_string() == id {
         true => Ok(topic),
-        false => Err(Problem::changed(format!(
+        false => Err(Problem::conflict(format!(
             "`{name}` was deleted and recreated; reload it"
         ))),
     }
@@ -160,7 +160,7 @@ fn check_unchanged(
             let (name, value) = (setting.name, setting.value);
             let message = format!("another user has set {name} to `{value}` in the meantime");
             return Err(
-                Problem::changed(message).with_hint("reload the setting before you change it")
+                Problem::conflict(message).with_hint("reload the setting before you change it")
             );
         }
     }
@@ -175,7 +175,7 @@ pub(super) async fn alter(request: &Request<'_>, name: &str) -> ApiResult {
     check_unchanged(request, &topic, &alter.seen)?;
     let changes = settings(alter.configs)?;
     if changes.is_empty() && alter.partitions.is_none() {
-        return Err(Problem::query("the request contains no changes"));
+        return Err(Problem::bad_request("the request contains no changes"));
     }
     let command = commands::alter_topic(name, alter.partitions, &changes);
     let resource = Resource::of(shard, Subject::Topic(name.to_owned()));
@@ -190,7 +190,7 @@ pub(super) async fn alter(request: &Request<'_>, name: &str) -> ApiResult {
     if let Some(total) = alter.partitions {
         topics::add_partitions(shard, &caller, name, total, None, intent(request)).await?;
     }
-    Ok(json(&done(request, Some(command))))
+    Ok(json(&change_response(request, Some(command))))
 }
 
 /// `DELETE topics/NAME`.
@@ -198,13 +198,16 @@ pub(super) async fn delete(request: &Request<'_>, name: &str) -> ApiResult {
     let delete: Delete = body(request)?;
     let topic = topic_with_id(request, name, &delete.id)?;
     if delete.name != name {
-        return Err(Problem::query("the name does not match the topic"));
+        return Err(Problem::bad_request("the name does not match the topic"));
     }
     if intent(request) == Intent::Apply {
         let caller = request.caller();
         topics::delete(request.shard, &caller, TopicRef::Id(topic.id)).await?;
     }
-    Ok(json(&done(request, Some(commands::delete_topic(name)))))
+    Ok(json(&change_response(
+        request,
+        Some(commands::delete_topic(name)),
+    )))
 }
 
 /// Decodes bytes sent either as text or as hexadecimal.
@@ -214,11 +217,11 @@ fn bytes(text: Option<&str>, hex: Option<&str>) -> Result<Option<Vec<u8>>, Probl
         (Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
         (None, Some(hex)) => match unhex(hex) {
             Some(bytes) => Ok(Some(bytes)),
-            None => Err(Problem::query(
+            None => Err(Problem::bad_request(
                 "`_hex` requires two hexadecimal digits per byte",
             )),
         },
-        (Some(_), Some(_)) => Err(Problem::query("either text or `_hex`, not both")),
+        (Some(_), Some(_)) => Err(Problem::bad_request("either text or `_hex`, not both")),
     }
 }
 
@@ -270,7 +273,7 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> ApiResult {
         ),
     };
     Ok(json(&ProducedRecord {
-        done: done(request, command.flatten()),
+        done: change_response(request, command.flatten()),
         partition: Some(partition),
         offset: offset.map(|offset| Long(offset.0)),
     }))
@@ -284,7 +287,10 @@ pub(super) async fn delete_group(request: &Request<'_>) -> ApiResult {
         Intent::Apply => cluster_queries.delete_group(&caller, group).await?,
         Intent::ValidateOnly => drop(cluster_queries.group(&caller, group).await?),
     }
-    Ok(json(&done(request, Some(commands::delete_group(group)))))
+    Ok(json(&change_response(
+        request,
+        Some(commands::delete_group(group)),
+    )))
 }
 
 /// Parses the target of an offset reset. Returns the position and the equivalent `millctl` flag and
@@ -298,7 +304,7 @@ pub(super) fn target(to: &Value) -> Result<(Position, &'static str, Option<Strin
         ("earliest", _) => (Position::Earliest, "--to-earliest", None),
         ("latest", _) => (Position::Latest, "--to-latest", None),
         (_, Some(at)) => {
-            let at = time::parse(at, clock::timestamp().0).map_err(Problem::query)?;
+            let at = time::parse(at, clock::timestamp().0).map_err(Problem::bad_request)?;
             (
                 Position::Since(Timestamp(at)),
                 "--to-datetime",
@@ -309,7 +315,7 @@ pub(super) fn target(to: &Value) -> Result<(Position, &'static str, Option<Strin
             Ok(offset) => (Position::At(Offset(offset)), "--to-offset", Some(text)),
             Err(_) => {
                 let message = "`to` must be earliest, latest, @TIME or an offset";
-                return Err(Problem::query(message));
+                return Err(Problem::bad_request(message));
             }
         },
     };
@@ -323,19 +329,19 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
     let (shard, caller) = (request.shard, request.caller());
     let topic = topics::describe(shard, &caller, &reset.topic)?;
     if is_internal_topic(&topic.name) {
-        return Err(Problem::query(
+        return Err(Problem::bad_request(
             "offsets cannot be reset for internal topics",
         ));
     }
     let (position, flag, value) = target(&reset.to)?;
     let cluster_queries = &request.console.cluster_queries;
-    let reading = match cluster_queries.group(&caller, group).await {
-        Ok((reading, ..)) => Some(reading),
+    let summary = match cluster_queries.group(&caller, group).await {
+        Ok((summary, ..)) => Some(summary),
         // Committing offsets creates the group.
         Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => None,
         Err(rejection) => return Err(rejection.into()),
     };
-    let members = reading.as_ref().map_or(0, |it| it.size);
+    let members = summary.as_ref().map_or(0, |it| it.size);
     let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
     let partitions = reset
         .partitions
@@ -343,7 +349,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
         .unwrap_or_else(|| (0..count).collect());
     if partitions.iter().any(|partition| *partition >= count) {
         let message = format!("`{}` has {count} partitions", topic.name);
-        return Err(Problem::query(message));
+        return Err(Problem::bad_request(message));
     }
     let log = |partition: u32| LogId {
         topic: topic.id,
@@ -361,7 +367,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
     let ends = cluster_queries
         .find(&caller, for_all_partitions(Position::Latest))
         .await;
-    let positions = reading.iter().flat_map(|reading| &reading.places);
+    let positions = summary.iter().flat_map(|summary| &summary.places);
     let positions = positions.filter(|progress| progress.topic == *topic.name);
     let committed: BTreeMap<_, _> = positions.map(|it| (it.partition, it.committed)).collect();
     let (mut rows, mut pace) = (Vec::with_capacity(partitions.len()), shard.pace());
@@ -396,7 +402,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
     if intent(request) == Intent::ValidateOnly {
         for row in &mut rows {
             pace.step().await;
-            let from = From::At(Offset(row.to.0));
+            let from = StartPosition::At(Offset(row.to.0));
             // The record is only a preview, so a failed read does not fail the plan.
             let next = next_record(
                 request,
@@ -408,7 +414,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
             row.next = next.await.ok().flatten();
         }
         return Ok(json(&Reset {
-            done: done(request, Some(command)),
+            done: change_response(request, Some(command)),
             rows,
             plan,
         }));
@@ -419,7 +425,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
     }
     if reset.plan.as_deref() != Some(plan.as_str()) {
         let message = "the group or the topic has changed since the plan was made";
-        return Err(Problem::changed(message)
+        return Err(Problem::conflict(message)
             .with_hint("repeat the request with ?plan, and send the returned `plan`"));
     }
     let offsets = rows.iter();
@@ -432,7 +438,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
         return Err(Rejection::new(code, message).into());
     }
     Ok(json(&Reset {
-        done: done(request, Some(command)),
+        done: change_response(request, Some(command)),
         rows,
         plan,
     }))

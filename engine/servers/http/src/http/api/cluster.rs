@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_config::config::{KafkaListener, ListenerProtocol};
 use millrace_console::responses::{
-    Acknowledged, Broker, Changes, Cluster, Listener, Missing, Move, Rates,
+    AckLatency, Broker, Changes, Cluster, Listener, Missing, Move, Rates,
 };
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_latency::Counts;
@@ -85,11 +85,11 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
         partitions: cluster.partitions(),
         troubles: cluster_problems::all(request, &brokers, &summary, &findings).await,
         notes: cluster_problems::notes(&findings),
-        moving: summary.moving,
+        moving: summary.reassigning,
         moves: moves.map(describe_move).collect(),
         brokers,
         rates: rates(&broker_reports, |_| true),
-        acknowledged: acknowledged(&broker_reports),
+        acknowledged: ack_latency(&broker_reports),
         missing: missing(shard, &broker_reports.failed_brokers),
         console_ms: console.cost_ms(),
     }))
@@ -196,7 +196,7 @@ fn rates(brokers: &Brokers, requested: impl Fn(BrokerId) -> bool) -> Option<Rate
 }
 
 /// Returns the produce acknowledgement latency over all brokers since the earlier sample.
-fn acknowledged(brokers: &Brokers) -> Option<Acknowledged> {
+fn ack_latency(brokers: &Brokers) -> Option<AckLatency> {
     let (_, earlier) = brokers.earlier.as_ref()?;
     let mut merged = Counts::default();
     for (id, now) in brokers.now.iter() {
@@ -204,7 +204,7 @@ fn acknowledged(brokers: &Brokers) -> Option<Acknowledged> {
             merged.merge(&now.acknowledged.since(&before.acknowledged));
         }
     }
-    (!merged.is_empty()).then(|| Acknowledged {
+    (!merged.is_empty()).then(|| AckLatency {
         p50_us: merged.quantile(0.5) as f64 / 1e3,
         p99_us: merged.quantile(0.99) as f64 / 1e3,
     })
@@ -214,12 +214,7 @@ fn acknowledged(brokers: &Brokers) -> Option<Acknowledged> {
 pub(super) fn missing(shard: &Shard, failed_brokers: &[FailedBroker]) -> Vec<Missing> {
     let cluster = shard.metadata().cluster();
     let mut by_broker: BTreeMap<BrokerId, Missing> = BTreeMap::new();
-    for FailedBroker {
-        broker,
-        why: reason,
-        ..
-    } in failed_brokers
-    {
+    for FailedBroker { broker, reason, .. } in failed_brokers {
         let endpoint = cluster.broker(*broker);
         let endpoint = endpoint.and_then(|broker| broker.endpoint(QUIC_LISTENER));
         by_broker.entry(*broker).or_insert_with(|| Missing {
@@ -287,7 +282,7 @@ pub(super) async fn disks(request: &Request<'_>) -> ApiResult {
     }
 
     let (queries, caller) = (&request.console.cluster_queries, request.caller());
-    let _permit = request.console.turn().await?;
+    let _permit = request.console.read_permit().await?;
     let mut disks = vec![disk::describe(request.shard, &caller).await?];
     let pending =
         queries.call_all::<DiskUse>(&caller, queries.other_brokers(), &ClusterQuery::Disk);
@@ -302,7 +297,10 @@ pub(super) async fn disks(request: &Request<'_>) -> ApiResult {
 pub(super) async fn settings(request: &Request<'_>) -> ApiResult {
     let (shard, caller) = (request.shard, request.caller());
     caller.authorize(Operation::DescribeConfigs, Resource::CLUSTER)?;
-    let broker = request.query.number("broker").map_err(Problem::query)?;
+    let broker = request
+        .query
+        .number("broker")
+        .map_err(Problem::bad_request)?;
     let broker = broker.map_or(shard.broker(), BrokerId);
     let queries = &request.console.cluster_queries;
     let others = queries.other_brokers();

@@ -58,7 +58,7 @@ pub(super) fn findings(
     if let Some(single) = &mut single_replicas {
         single.examples.retain(|name| may_describe(name));
     }
-    let facts = ClusterSnapshot {
+    let snapshot = ClusterSnapshot {
         responder: shard.broker(),
         controller: status.quorum.leader,
         voters: status.quorum.membership.voters.iter().copied().collect(),
@@ -66,7 +66,7 @@ pub(super) fn findings(
         reports: reports.collect(),
         single_replicas,
     };
-    facts.findings()
+    snapshot.findings()
 }
 
 /// Returns the findings that need no action.
@@ -232,7 +232,7 @@ async fn transaction_problems(request: &Request<'_>, brokers: &[Broker]) -> Vec<
             "The check for hanging transactions failed on {}. Broker {}: {}.",
             pluralize(1 + failed.count() as u64, "broker"),
             first.broker,
-            first.why
+            first.reason
         );
         problems.push(transaction_problem(Severity::Warn, text));
     }

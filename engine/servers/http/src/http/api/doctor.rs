@@ -23,10 +23,13 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     request
         .caller()
         .authorize(Operation::Describe, Resource::CLUSTER)?;
-    let seconds = request.query.number("seconds").map_err(Problem::query)?;
+    let seconds = request
+        .query
+        .number("seconds")
+        .map_err(Problem::bad_request)?;
     let seconds = seconds.unwrap_or(DEFAULT_SECONDS);
     if !(1..=MAX_SECONDS).contains(&seconds) {
-        return Err(Problem::query(format!(
+        return Err(Problem::bad_request(format!(
             "seconds must be from 1 to {MAX_SECONDS}"
         )));
     }

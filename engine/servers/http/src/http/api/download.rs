@@ -26,7 +26,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 struct Download {
     console: Rc<Console>,
-    visitor: HttpClient,
+    client: HttpClient,
     log: LogId,
     offset: Offset,
     /// The part of the value that is still to be sent.
@@ -42,7 +42,7 @@ pub(super) async fn value(
     offset: &str,
 ) -> ApiResult {
     let (log, offset) = resolve_position(request, name, partition, offset)?;
-    let _permit = request.console.turn().await?;
+    let _permit = request.console.read_permit().await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let Some((first, len)) = cluster_queries.value(&caller, log, offset, 0).await? else {
         let message = "the record is a tombstone and has no value";
@@ -54,7 +54,7 @@ pub(super) async fn value(
     };
     let download = |unsent: Range<usize>| Download {
         console: Rc::clone(request.console),
-        visitor: request.visitor.clone(),
+        client: request.client.clone(),
         log,
         offset,
         buffered: first.slice(unsent.start.min(first.len())..),
@@ -95,14 +95,14 @@ impl Download {
         }
         if self.buffered.is_empty() {
             // Another broker returns a long value in parts.
-            let caller = self.visitor.caller(&self.console.shard);
+            let caller = self.client.caller(&self.console.shard);
             let queries = &self.console.cluster_queries;
             let read = queries
                 .value(&caller, self.log, self.offset, self.unsent.start)
                 .await;
             self.buffered = read.ok()??.0;
         }
-        self.visitor.renew(&self.console, self.log.topic).ok()?;
+        self.client.renew(&self.console, self.log.topic).ok()?;
         let len = CHUNK_BYTES.min(self.buffered.len()).min(self.unsent.len());
         self.unsent.start += len;
         (len > 0).then(|| self.buffered.split_to(len))

@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use millrace_console::record::Long;
-use millrace_console::responses::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
-use millrace_console::summaries::{self, Worst};
+use millrace_console::responses::{
+    Group, GroupDetails, GroupOffset, Groups, Missing, ReadingGroup,
+};
+use millrace_console::summaries::{self, WorstPartition};
 use millrace_console::verdict::{SAMPLES, Sample, Verdict, classify, rates};
 use millrace_model::{BrokerId, sort};
 use millrace_net::http::Reply;
@@ -25,7 +27,7 @@ use super::{ApiResult, Request, cluster, json, queues, transactions};
 use crate::http::visitors::HttpClient;
 
 /// Maximum age of the cached list of groups.
-const AGE: Duration = Duration::from_secs(2);
+const MAX_CACHE_AGE: Duration = Duration::from_secs(2);
 
 /// Minimum interval between two stored lag samples of a partition.
 const MIN_SAMPLE_INTERVAL_MS: i64 = 1_500;
@@ -50,14 +52,14 @@ pub(in crate::http) struct GroupCache {
 
 /// The list of groups, cached for one client while the ACLs stay the same.
 struct CachedGroups {
-    visitor: HttpClient,
-    since: Instant,
+    client: HttpClient,
+    cached_at: Instant,
     groups: Rc<AllGroups>,
 }
 
 /// The groups of a cluster, and the brokers that did not report theirs.
 pub(super) struct AllGroups {
-    pub(super) readings: Vec<GroupSummary>,
+    pub(super) summaries: Vec<GroupSummary>,
     queues: BTreeMap<String, queues::QueueSummary>,
     pub(super) failed_brokers: Vec<FailedBroker>,
 }
@@ -65,7 +67,11 @@ pub(super) struct AllGroups {
 impl AllGroups {
     /// Frees the groups off the shard's thread, unless a request still uses them.
     fn discard(self: Rc<Self>) {
-        if let Some(Self { readings, .. }) = Rc::into_inner(self) {
+        if let Some(Self {
+            summaries: readings,
+            ..
+        }) = Rc::into_inner(self)
+        {
             let partitions: usize = readings.iter().map(|it| it.places.len()).sum();
             discard(readings.len() + partitions, readings);
         }
@@ -82,13 +88,13 @@ impl GroupCache {
         let has_lag = partition
             .committed
             .is_some_and(|committed| committed.0 < end);
-        let check = Sample {
+        let sample = Sample {
             at: now,
             committed: partition.committed.map(|offset| offset.0),
             start: partition.log.map_or(0, |log| log.start),
             stable_end: stable_end.0,
             end,
-            behind_ms: match has_lag {
+            lag_ms: match has_lag {
                 true => partition
                     .next_at
                     .map(|created| now.saturating_sub(created.0).max(0)),
@@ -112,7 +118,7 @@ impl GroupCache {
             partition.partition,
         );
         if samples.len() >= MAX_SAMPLED_PARTITIONS && !samples.contains_key(&key) {
-            return vec![check];
+            return vec![sample];
         }
         let stored = samples.entry(key).or_default();
         stored.retain(|it| now - it.at < MAX_SAMPLE_AGE_MS);
@@ -121,14 +127,14 @@ impl GroupCache {
             .last()
             .is_none_or(|last| now - last.at >= MIN_SAMPLE_INTERVAL_MS)
         {
-            stored.push_back(check);
+            stored.push_back(sample);
             if stored.len() > SAMPLES {
                 stored.pop_front();
             }
         } else {
             history.pop();
         }
-        history.push(check);
+        history.push(sample);
         history.drain(..history.len().saturating_sub(SAMPLES));
         history
     }
@@ -137,11 +143,11 @@ impl GroupCache {
 /// Returns all groups visible to the user, from the cache if it is fresh.
 pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Rejection> {
     let cache = &request.console.groups;
-    if let Some(reported) = &*cache.cached.borrow()
-        && reported.visitor.has_permissions_of(request.visitor)
-        && millrace_runtime::elapsed(reported.since) < AGE
+    if let Some(cached) = &*cache.cached.borrow()
+        && cached.client.has_permissions_of(request.client)
+        && millrace_runtime::elapsed(cached.cached_at) < MAX_CACHE_AGE
     {
-        return Ok(Rc::clone(&reported.groups));
+        return Ok(Rc::clone(&cached.groups));
     }
     let groups = request
         .console
@@ -150,12 +156,12 @@ pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Rejectio
         .await?;
     let all_groups = Rc::new(AllGroups {
         queues: queues::summaries(request, &groups.0).await,
-        readings: groups.0,
+        summaries: groups.0,
         failed_brokers: groups.1,
     });
     let outdated = cache.cached.replace(Some(CachedGroups {
-        visitor: request.visitor.clone(),
-        since: millrace_runtime::now(),
+        client: request.client.clone(),
+        cached_at: millrace_runtime::now(),
         groups: Rc::clone(&all_groups),
     }));
     if let Some(outdated) = outdated {
@@ -168,17 +174,17 @@ pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Rejectio
 pub(super) async fn of_topic(request: &Request<'_>, topic: &str) -> Result<Vec<String>, Rejection> {
     let all_groups = all(request).await?;
     let (mut names, mut pace) = (Vec::new(), request.shard.pace());
-    for reading in &all_groups.readings {
-        let queue = all_groups.queues.get(&reading.group);
-        if reading
+    for summary in &all_groups.summaries {
+        let queue = all_groups.queues.get(&summary.group);
+        if summary
             .places
             .iter()
             .any(|partition| partition.topic == topic)
             || queue.is_some_and(|it| it.topics.contains(topic))
         {
-            names.push(reading.group.clone());
+            names.push(summary.group.clone());
         }
-        pace.steps(1 + reading.places.len()).await;
+        pace.steps(1 + summary.places.len()).await;
     }
     Ok(names)
 }
@@ -190,14 +196,14 @@ pub(super) async fn read_by(
     topic: &str,
     partition: u32,
     offset: u64,
-) -> Result<Vec<ReadBy>, Rejection> {
+) -> Result<Vec<ReadingGroup>, Rejection> {
     let all_groups = all(request).await?;
-    let read_by = |reading: &GroupSummary| {
-        let mut partitions = reading.places.iter();
+    let read_by = |summary: &GroupSummary| {
+        let mut partitions = summary.places.iter();
         let progress = partitions.find(|it| it.topic == topic && it.partition == partition)?;
         let committed = progress.committed?;
-        Some(ReadBy {
-            group: reading.group.clone(),
+        Some(ReadingGroup {
+            group: summary.group.clone(),
             committed: Long(committed.0),
             has_read: committed.0 > offset,
         })
@@ -205,7 +211,7 @@ pub(super) async fn read_by(
     Ok(request
         .shard
         .pace()
-        .filter_map(&all_groups.readings, read_by)
+        .filter_map(&all_groups.summaries, read_by)
         .await)
 }
 
@@ -216,17 +222,17 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     let (pattern, limit) = (pattern.to_lowercase(), request.limit()?);
     let now = clock::timestamp().0;
     let (mut rows, mut pace) = (Vec::new(), request.shard.pace());
-    for reading in &all_groups.readings {
-        if pattern.is_empty() || reading.group.to_lowercase().contains(&pattern) {
-            let mut row = row(request, reading, now, &mut pace).await;
-            if reading.kind == queues::SHARE {
+    for summary in &all_groups.summaries {
+        if pattern.is_empty() || summary.group.to_lowercase().contains(&pattern) {
+            let mut row = row(request, summary, now, &mut pace).await;
+            if summary.kind == queues::SHARE {
                 let counts = all_groups
                     .queues
-                    .get(&reading.group)
+                    .get(&summary.group)
                     .and_then(|it| it.counts);
                 (row.lag, row.verdict) = (
                     counts.map(|it| it.lag()),
-                    queues::verdict(counts, reading.size),
+                    queues::verdict(counts, summary.size),
                 );
             }
             rows.push(row);
@@ -252,20 +258,20 @@ fn page(mut rows: Vec<Group>, after: Option<&str>, limit: usize) -> (usize, Vec<
     sort::by(&mut rows, |a, b| {
         (sort_key(a), &a.group).cmp(&(sort_key(b), &b.group))
     });
-    let partition = after.and_then(|after| rows.iter().position(|row| row.group == after));
-    let from = partition.map_or(0, |partition| partition + 1);
+    let position = after.and_then(|after| rows.iter().position(|row| row.group == after));
+    let from = position.map_or(0, |position| position + 1);
     (from, rows.into_iter().skip(from).take(limit).collect())
 }
 
 async fn row(request: &Request<'_>, group: &GroupSummary, now: i64, pace: &mut Pace<'_>) -> Group {
-    let check = |partition| {
+    let sample = |partition| {
         let samples = request
             .console
             .groups
             .sample_lag(&group.group, partition, now);
         (!samples.is_empty()).then_some(samples)
     };
-    let samples: Vec<Vec<Sample>> = pace.filter_map(&group.places, check).await;
+    let samples: Vec<Vec<Sample>> = pace.filter_map(&group.places, sample).await;
     let last = || samples.iter().filter_map(|samples| samples.last());
     let verdicts = samples
         .iter()
@@ -277,8 +283,8 @@ async fn row(request: &Request<'_>, group: &GroupSummary, now: i64, pace: &mut P
         protocol: group.protocol.clone(),
         members: group.size,
         lag: last().map(Sample::lag).reduce(|sum, lag| sum + lag),
-        unread_partitions: last().filter(|check| check.is_unread()).count(),
-        behind_ms: last().filter_map(|check| check.behind_ms).max(),
+        unread_partitions: last().filter(|sample| sample.is_unread()).count(),
+        behind_ms: last().filter_map(|sample| sample.lag_ms).max(),
         verdict: verdicts.max().unwrap_or(Verdict::Idle),
     }
 }
@@ -286,7 +292,7 @@ async fn row(request: &Request<'_>, group: &GroupSummary, now: i64, pace: &mut P
 /// Returns the group ID from the query string.
 pub(super) fn name<'a>(request: &'a Request<'_>) -> Result<&'a str, Problem> {
     let name = request.query.value("id");
-    name.ok_or_else(|| Problem::query("a group id is required: `?id=billing`"))
+    name.ok_or_else(|| Problem::bad_request("a group id is required: `?id=billing`"))
 }
 
 /// `GET group`.
@@ -296,8 +302,8 @@ pub(super) async fn describe(request: &Request<'_>) -> ApiResult {
     let (group, coordinator, failed_brokers) =
         cluster_queries.group(&request.caller(), name).await?;
     let now = clock::timestamp().0;
-    let check = |partition| request.console.groups.sample_lag(name, partition, now);
-    let samples = request.shard.pace().map(&group.places, check).await;
+    let sample = |partition| request.console.groups.sample_lag(name, partition, now);
+    let samples = request.shard.pace().map(&group.places, sample).await;
     let blocker = |(partition, samples): (&PartitionProgress, &Vec<Sample>)| {
         partition
             .log?
@@ -311,7 +317,7 @@ pub(super) async fn describe(request: &Request<'_>) -> ApiResult {
     let share_offsets = queues::group_offsets(request, &group).await?;
     let items = share_offsets.len() + group.places.len() + group.members.len();
     let text = offload(items, move || {
-        let mut described = described(group, samples, &transactions, coordinator, missing);
+        let mut described = group_details(group, samples, &transactions, coordinator, missing);
         described.offsets.extend(share_offsets);
         serde_json::to_string(&described).expect("all map keys are strings")
     });
@@ -320,13 +326,13 @@ pub(super) async fn describe(request: &Request<'_>) -> ApiResult {
 
 /// Builds the description of a group from the recent lag samples of its partitions, worst partition
 /// first.
-fn described(
+fn group_details(
     group: GroupSummary,
     samples: Vec<Vec<Sample>>,
     transactions: &BTreeMap<i64, String>,
     coordinator: BrokerId,
     missing: Vec<Missing>,
-) -> OneGroup {
+) -> GroupDetails {
     let mut readers: HashMap<(&str, u32), (&str, &str)> = HashMap::default();
     for member in &group.members {
         for (topic, partitions) in &member.partitions {
@@ -336,34 +342,36 @@ fn described(
             }
         }
     }
-    let inspected = group.places.iter().zip(samples);
-    let inspected = inspected
+    let classified = group.places.iter().zip(samples);
+    let classified = classified
         .map(|(progress, samples)| (classify(&samples, group.size > 0), samples, progress));
-    let mut inspected: Vec<_> = inspected.collect();
-    sort::by_key(&mut inspected, |(verdict, samples, progress)| {
-        let lag_ms = samples.last().and_then(|check| check.behind_ms);
+    let mut classified: Vec<_> = classified.collect();
+    sort::by_key(&mut classified, |(verdict, samples, progress)| {
+        let lag_ms = samples.last().and_then(|sample| sample.lag_ms);
         (
             Reverse((*verdict, lag_ms)),
             &progress.topic,
             progress.partition,
         )
     });
-    let worst = inspected.first().map(|(verdict, samples, progress)| Worst {
-        topic: &progress.topic,
-        partition: progress.partition,
-        verdict: *verdict,
-        behind_ms: samples.last().and_then(|check| check.behind_ms),
-        rates: rates(samples),
-        transaction: progress
-            .log
-            .and_then(|log| transactions.get(&log.producer?))
-            .map(String::as_str),
-    });
+    let worst = classified
+        .first()
+        .map(|(verdict, samples, progress)| WorstPartition {
+            topic: &progress.topic,
+            partition: progress.partition,
+            verdict: *verdict,
+            lag_ms: samples.last().and_then(|sample| sample.lag_ms),
+            rates: rates(samples),
+            transaction: progress
+                .log
+                .and_then(|log| transactions.get(&log.producer?))
+                .map(String::as_str),
+        });
     let mut sentence = match group.kind == queues::SHARE {
         true => "This is a share group, whose records are acknowledged individually.".to_owned(),
         false => summaries::group(group.size, worst),
     };
-    let latest = inspected
+    let latest = classified
         .iter()
         .filter_map(|(_, samples, _)| samples.last());
     let unread: Vec<u64> = latest
@@ -375,23 +383,23 @@ fn described(
         let partitions = summaries::pluralize(unread.len() as u64, "partition");
         sentence += &format!(" The lag includes {records} in {partitions} not read yet.");
     }
-    let offsets = inspected.iter().map(|(verdict, samples, progress)| {
+    let offsets = classified.iter().map(|(verdict, samples, progress)| {
         let reader = readers.get(&(progress.topic.as_str(), progress.partition));
-        let check = samples.last();
+        let sample = samples.last();
         GroupOffset {
             topic: progress.topic.clone(),
             partition: progress.partition,
             committed: progress.committed.map(|offset| Long(offset.0)),
-            high_watermark: check.map(|check| Long(check.end)),
-            lag: check.map(Sample::lag),
-            behind_ms: check.and_then(|check| check.behind_ms),
+            high_watermark: sample.map(|sample| Long(sample.end)),
+            lag: sample.map(Sample::lag),
+            behind_ms: sample.and_then(|sample| sample.lag_ms),
             verdict: *verdict,
             member: reader.map(|(member, _)| (*member).to_owned()),
             host: reader.map(|(_, host)| (*host).to_owned()),
         }
     });
     let offsets = offsets.collect();
-    OneGroup {
+    GroupDetails {
         sentence,
         offsets,
         coordinator: Some(coordinator.0),

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures_lite::future::zip;
 use hyper::StatusCode;
-use millrace_console::responses::{Before, Core, CoresResponse, LagHistory, Latency, StageLatency};
+use millrace_console::responses::{
+    Core, CoresResponse, LagHistory, Latency, LatencyBaseline, StageLatency,
+};
 use millrace_console::summaries;
 use millrace_latency::{Document, ShardDocument, ShardTime, Stage, StageCounts};
 use millrace_model::{BrokerId, ErrorCode, sort};
@@ -40,7 +42,7 @@ const CPU_WINDOW: Duration = Duration::from_secs(2);
 const TEN_SECONDS: Duration = Duration::from_secs(10);
 
 /// Requires the Describe permission on the cluster.
-fn check(request: &Request<'_>) -> Result<(), Problem> {
+fn authorize(request: &Request<'_>) -> Result<(), Problem> {
     let caller = request.caller();
     caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     Ok(())
@@ -76,7 +78,7 @@ async fn fetch_pages<T: DeserializeOwned>(
             Ok(responses) => drop(by_broker.insert(broker, responses)),
             Err(reason) => failed_brokers.push(FailedBroker {
                 broker,
-                why: reason,
+                reason,
                 is_unavailable: false,
             }),
         }
@@ -113,7 +115,11 @@ fn problem(error: PageError) -> Problem {
 fn selected_brokers(request: &Request<'_>) -> Result<Vec<BrokerId>, Problem> {
     let mut brokers = request.console.cluster_queries.other_brokers();
     brokers.push(request.shard.broker());
-    match request.query.number("broker").map_err(Problem::query)? {
+    match request
+        .query
+        .number("broker")
+        .map_err(Problem::bad_request)?
+    {
         None => Ok(brokers),
         Some(id) if brokers.contains(&BrokerId(id)) => Ok(vec![BrokerId(id)]),
         Some(id) => {
@@ -146,7 +152,7 @@ async fn documents(
             Ok(document) => drop(by_broker.insert(broker, document)),
             Err(PageError::Peer(reason)) => failed_brokers.push(FailedBroker {
                 broker,
-                why: reason,
+                reason,
                 is_unavailable: false,
             }),
             Err(error) => return Err(problem(error)),
@@ -177,7 +183,7 @@ async fn sum(documents: BTreeMap<BrokerId, Document>) -> Document {
 /// `GET slow` and `GET connections`: merges the lists of all brokers and adds the broker ID to each
 /// row.
 pub(super) async fn merge_from_brokers(request: &Request<'_>, path: &str, list: &str) -> ApiResult {
-    check(request)?;
+    authorize(request)?;
     let (responses, failed_brokers) = fetch_pages::<Map<String, Value>>(request, path).await?;
     let (mut merged, mut rows) = (Map::new(), Vec::new());
     for (broker, mut responses) in responses {
@@ -245,7 +251,7 @@ async fn recent_activity(
                     Some(earlier) => drop(activity.insert(*id, now.since(earlier))),
                     None => failed_brokers.push(FailedBroker {
                         broker: *id,
-                        why: format!("broker {id} has no earlier sample to compare with"),
+                        reason: format!("broker {id} has no earlier sample to compare with"),
                         is_unavailable: false,
                     }),
                 }
@@ -261,7 +267,7 @@ async fn recent_activity(
 
 /// `GET latency`.
 pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
-    check(request)?;
+    authorize(request)?;
     let window = request.query.value("window").unwrap_or("1m");
     let topic = request.query.value("topic");
     if let Some(topic) = topic {
@@ -278,7 +284,7 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
         }
         (other, None) => {
             let message = format!("`window` must be start, 10m, 5m, 1m or 10s, not `{other}`");
-            return Err(Problem::query(message));
+            return Err(Problem::bad_request(message));
         }
     };
     let is_all = window == "start" || topic.is_some();
@@ -310,7 +316,7 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
                 .collect(),
             brokers: now.brokers.covered.clone(),
             stages: stages(&now),
-            before: before.as_ref().map(|before| Before {
+            before: before.as_ref().map(|before| LatencyBaseline {
                 sentence: summaries::latency(before, None),
                 stages: stages(before),
             }),
@@ -344,17 +350,17 @@ fn stage_latency(counts: &StageCounts) -> Option<StageLatency> {
         p50_us: us(0.5),
         p90_us: us(0.9),
         p99_us: us(0.99),
-        max_us: counts.latency.longest() as f64 / 1e3,
+        max_us: counts.latency.max_nanos() as f64 / 1e3,
         counts: counts.latency.counts.clone(),
     })
 }
 
 /// `GET history`.
 pub(super) async fn history(request: &Request<'_>) -> ApiResult {
-    check(request)?;
+    authorize(request)?;
     let name = request.query.value("stage").unwrap_or(Stage::Total.name());
     let stage = Stage::from_name(name)
-        .ok_or_else(|| Problem::query(format!("there is no stage `{name}`")))?;
+        .ok_or_else(|| Problem::bad_request(format!("there is no stage `{name}`")))?;
     let brokers = match selected_brokers(request)?.as_slice() {
         [single] => single.to_string(),
         _ => "all".to_owned(),
@@ -371,7 +377,7 @@ pub(super) async fn history(request: &Request<'_>) -> ApiResult {
 
 /// `GET history/lag`.
 pub(super) async fn lag(request: &Request<'_>) -> ApiResult {
-    check(request)?;
+    authorize(request)?;
     let queries = &request.console.cluster_queries;
     let (groups, failed_brokers) = queries.lag_history(&request.caller()).await?;
     let missing = cluster::missing(request.shard, &failed_brokers);
@@ -382,7 +388,7 @@ pub(super) async fn lag(request: &Request<'_>) -> ApiResult {
 
 /// `GET cores`.
 pub(super) async fn cores(request: &Request<'_>) -> ApiResult {
-    check(request)?;
+    authorize(request)?;
     let (activity, failed_brokers) = recent_activity(request, CPU_WINDOW).await?;
     let cores = activity.iter().flat_map(|(broker, activity)| {
         let shards = activity.shards.iter();

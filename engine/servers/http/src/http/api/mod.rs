@@ -54,7 +54,7 @@ use std::rc::Rc;
 use hyper::StatusCode;
 use millrace_console::address::{Query, segments};
 use millrace_console::query;
-use millrace_console::responses::Understood;
+use millrace_console::responses::QueryResponse;
 use millrace_model::ErrorCode;
 use millrace_net::http::{HttpRequest, Reply};
 use millrace_operations::operations::Caller;
@@ -86,19 +86,19 @@ type ApiResult = Result<Reply, Problem>;
 struct Request<'a> {
     console: &'a Rc<Console>,
     shard: &'a Rc<Shard>,
-    visitor: &'a HttpClient,
+    client: &'a HttpClient,
     http: &'a HttpRequest,
     query: Query,
 }
 
 impl Request<'_> {
     fn caller(&self) -> Caller<'_> {
-        self.visitor.caller(self.shard)
+        self.client.caller(self.shard)
     }
 
     /// Returns the requested number of rows, clamped to the allowed range.
     fn limit(&self) -> Result<usize, Problem> {
-        let limit = self.query.number("limit").map_err(Problem::query)?;
+        let limit = self.query.number("limit").map_err(Problem::bad_request)?;
         Ok(limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT))
     }
 }
@@ -123,11 +123,11 @@ async fn respond(console: &Rc<Console>, http_request: &HttpRequest) -> ApiResult
     let shard = &console.shard;
     guards::check(shard, http_request)?;
     let path = segments(&http_request.path[ROOT.len()..]);
-    let visitor = HttpClient::identify(console, http_request).await?;
+    let client = HttpClient::identify(console, http_request).await?;
     let request = Request {
         console,
         shard,
-        visitor: &visitor,
+        client: &client,
         http: http_request,
         query: Query::parse(&http_request.query),
     };
@@ -137,7 +137,7 @@ async fn respond(console: &Rc<Console>, http_request: &HttpRequest) -> ApiResult
     };
     let endpoint = Endpoint::resolve(method, &path);
     if !endpoint.as_ref().is_ok_and(|it| it.is_public()) {
-        visitor.check_login(shard)?;
+        client.check_login(shard)?;
         if method != "GET" {
             session::check_may_change(&request)?;
         }
@@ -152,7 +152,7 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
     match endpoint {
         Endpoint::Session => Ok(session::describe(request)),
         Endpoint::LogIn => session::log_in(request).await,
-        Endpoint::LogOut => Ok(session::end(request)),
+        Endpoint::LogOut => Ok(session::log_out(request)),
         Endpoint::Query => Ok(json(&parse_query(request))),
         Endpoint::Cluster => cluster::respond(request).await,
         Endpoint::Doctor => doctor::respond(request).await,
@@ -210,15 +210,15 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
 }
 
 /// Parses the search query and returns its terms or its syntax error.
-fn parse_query(request: &Request<'_>) -> Understood {
+fn parse_query(request: &Request<'_>) -> QueryResponse {
     match query::Query::parse(request.query.value("q").unwrap_or_default()) {
-        Ok(query) => Understood {
+        Ok(query) => QueryResponse {
             terms: query.terms(),
             error: None,
         },
-        Err(fault) => Understood {
+        Err(error) => QueryResponse {
             terms: Vec::new(),
-            error: Some(fault),
+            error: Some(error),
         },
     }
 }
@@ -235,5 +235,5 @@ fn json_with(status: StatusCode, value: &impl Serialize) -> Reply {
 /// Parses the request body as JSON.
 fn body<T: DeserializeOwned>(request: &Request<'_>) -> Result<T, Problem> {
     serde_json::from_slice(&request.http.body)
-        .map_err(|error| Problem::query(format!("invalid request body: {error}")))
+        .map_err(|error| Problem::bad_request(format!("invalid request body: {error}")))
 }

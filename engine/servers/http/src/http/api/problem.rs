@@ -1,7 +1,7 @@
 //! API error responses.
 
 use hyper::StatusCode;
-use millrace_console::responses::{Failed, Problem as ProblemBody};
+use millrace_console::responses::{ErrorResponse, Problem as ProblemBody};
 use millrace_model::ErrorCode;
 use millrace_net::http::Reply;
 use millrace_replication::Rejection;
@@ -40,12 +40,12 @@ impl Problem {
     }
 
     /// Creates the error for a malformed request.
-    pub(in crate::http) fn query(message: impl Into<String>) -> Self {
+    pub(in crate::http) fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, message)
     }
 
     /// Creates the error for a resource that has changed since the client read it.
-    pub(super) fn changed(message: impl Into<String>) -> Self {
+    pub(super) fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, ErrorCode::InvalidRequest, message)
     }
 
@@ -89,7 +89,7 @@ impl From<Problem> for Reply {
     fn from(problem: Problem) -> Self {
         let reply = json_with(
             problem.status,
-            &Failed {
+            &ErrorResponse {
                 error: problem.body,
             },
         );

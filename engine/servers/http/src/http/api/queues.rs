@@ -20,7 +20,7 @@ use millrace_wire::{QueueCounts, QueuePartition, Redriven};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::changes::{done, intent, target};
+use super::changes::{change_response, intent, target};
 use super::problem::Problem;
 use super::{ApiResult, Request, body, cluster, groups, json};
 
@@ -54,7 +54,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     let queues = request
         .shard
         .pace()
-        .filter_map(&all_groups.readings, |it| {
+        .filter_map(&all_groups.summaries, |it| {
             (it.kind == SHARE).then(|| (it.group.clone(), it.state.clone(), it.size))
         })
         .await;
@@ -233,7 +233,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
     let starts = (0..).take(count).map(|partition| (partition, position));
     queue_admin::reset(shard, &caller, group, &topic, starts, intent(request)).await?;
     let to = to.as_str().map_or_else(|| to.to_string(), str::to_owned);
-    Ok(json(&done(
+    Ok(json(&change_response(
         request,
         Some(commands::reset_queue(group, &topic, &to)),
     )))
@@ -246,8 +246,8 @@ pub(super) async fn dead_letters(request: &Request<'_>) -> ApiResult {
         Some((partition.parse().ok()?, Offset(offset.parse().ok()?)))
     };
     let from = request.query.value("from");
-    let from =
-        from.map(|it| parse(it).ok_or_else(|| Problem::query("`from` must be PARTITION:OFFSET")));
+    let from = from
+        .map(|it| parse(it).ok_or_else(|| Problem::bad_request("`from` must be PARTITION:OFFSET")));
     let (cluster, group) = (&request.console.cluster_queries, groups::name(request)?);
     let page = cluster
         .dead_letters(&request.caller(), group, from.transpose()?)

@@ -8,10 +8,12 @@ use std::time::Duration;
 use hyper::StatusCode;
 use millrace_console::query::Query;
 use millrace_console::record::{LISTED_BYTES, Long, OPENED_BYTES, Record};
-use millrace_console::responses::{Ends, LookedAt, Missing, OneRecord, Records, Undecoded};
+use millrace_console::responses::{
+    Missing, ReadableRange, RecordDetails, Records, ScanTotals, Undecoded,
+};
 use millrace_console::time;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp};
-use millrace_operations::operations::browse::{Direction, From, RecordPage, RecordRange};
+use millrace_operations::operations::browse::{Direction, RecordPage, RecordRange, StartPosition};
 use millrace_operations::operations::{names, topics};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterTopic, Operation};
@@ -50,32 +52,32 @@ const FORWARD: char = 'f';
 /// The read state of one partition.
 pub(super) struct PartitionCursor {
     pub(super) log: LogId,
-    pub(super) from: From,
+    pub(super) from: StartPosition,
     /// Records that have been read but not yet returned.
     pub(super) records: VecDeque<Record>,
     pub(super) is_end: bool,
-    pub(super) is_touched: bool,
+    pub(super) is_started: bool,
     /// Whether a search reads this partition before the others.
     pub(super) has_priority: bool,
     /// The approximate timestamp of the next record when reading backward.
-    pub(super) latest: i64,
+    pub(super) next_timestamp: i64,
     /// The fraction of the partition read so far, from 0 to 1.
-    pub(super) part: f64,
+    pub(super) fraction_read: f64,
 }
 
 /// The start positions and direction of a read.
 pub(super) struct ReadPlan {
-    way: Direction,
+    direction: Direction,
     /// Start offsets by partition. Partitions not listed start at `others`.
     start_offsets: Vec<(u32, Offset)>,
-    others: Option<From>,
+    others: Option<StartPosition>,
 }
 
 impl ReadPlan {
     /// Starts all partitions from the same position.
-    pub(super) const fn all_partitions(direction: Direction, from: From) -> Self {
+    pub(super) const fn all_partitions(direction: Direction, from: StartPosition) -> Self {
         Self {
-            way: direction,
+            direction,
             start_offsets: Vec::new(),
             others: Some(from),
         }
@@ -83,39 +85,41 @@ impl ReadPlan {
 }
 
 /// Returns a topic whose records the client may read.
-pub(super) fn readable(request: &Request<'_>, name: &str) -> Result<ClusterTopic, Problem> {
+pub(super) fn readable_topic(request: &Request<'_>, name: &str) -> Result<ClusterTopic, Problem> {
     let caller = request.caller();
     let topic = topics::describe(request.shard, &caller, name)?;
-    names::may_use(request.shard, &caller, Operation::Read, topic.id)?;
+    names::authorize_topic(request.shard, &caller, Operation::Read, topic.id)?;
     Ok(topic)
 }
 
 /// `GET topics/NAME/records`.
 pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
-    let topic = readable(request, name)?;
+    let topic = readable_topic(request, name)?;
     let plan = read_plan(request)?;
-    let partition_filter: Option<u32> =
-        request.query.number("partition").map_err(Problem::query)?;
+    let partition_filter: Option<u32> = request
+        .query
+        .number("partition")
+        .map_err(Problem::bad_request)?;
     let query = query(request)?;
     let limit = request.limit()?;
-    let _permit = request.console.turn().await?;
-    let (mut heads, ends, missing) =
+    let _permit = request.console.read_permit().await?;
+    let (mut cursors, ends, missing) =
         open_cursors(request, &topic, &plan, partition_filter, &query).await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
-    let (mut records, mut scanned) = (Vec::new(), LookedAt::default());
+    let (mut records, mut scanned) = (Vec::new(), ScanTotals::default());
     let (mut cost, mut undecoded) = (0, Undecoded::default());
     let started_at = millrace_runtime::now();
     while records.len() < limit && cost < MAX_RESPONSE_LEN {
         // A partition with nothing buffered may hold the next record, so read it first.
-        let unread = heads.iter().position(|head| match plan.way {
-            Direction::Forward => head.records.is_empty() && !head.is_end,
+        let unread = cursors.iter().position(|partition| match plan.direction {
+            Direction::Forward => partition.records.is_empty() && !partition.is_end,
             Direction::Back => false,
         });
-        let Some(at) = unread.or_else(|| next_in_time_order(&heads, plan.way)) else {
+        let Some(at) = unread.or_else(|| next_in_time_order(&cursors, plan.direction)) else {
             break;
         };
-        if let Some(record) = heads[at].records.pop_front() {
-            heads[at].latest = record.timestamp;
+        if let Some(record) = cursors[at].records.pop_front() {
+            cursors[at].next_timestamp = record.timestamp;
             cost += record.estimated_size();
             records.push(record);
             continue;
@@ -124,25 +128,25 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
             break;
         }
         let requested = RecordRange {
-            way: plan.way,
-            from: heads[at].from,
+            way: plan.direction,
+            from: cursors[at].from,
             since: None,
             query: Arc::clone(&query),
-            records: (2 * limit / heads.len()).max(MIN_READ_AHEAD).min(limit),
+            records: (2 * limit / cursors.len()).max(MIN_READ_AHEAD).min(limit),
             bytes: MAX_READ - scanned.bytes,
             shown: LISTED_BYTES,
         };
         let page = cluster_queries
-            .read(&caller, heads[at].log, requested)
+            .read(&caller, cursors[at].log, requested)
             .await?;
         scanned.records += page.looked_at.records;
         scanned.bytes += page.looked_at.bytes;
         undecoded.add(&page.undecoded);
-        heads[at].take(page);
+        cursors[at].add_page(page);
     }
     Ok(json(&Records {
         records,
-        next: cursor(&heads, plan.way),
+        next: cursor(&cursors, plan.direction),
         looked_at: scanned,
         undecoded,
         held_back: unstable_offsets(&ends),
@@ -153,8 +157,8 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
 }
 
 /// Returns the number of offsets that cannot be read because of open transactions.
-pub(super) fn unstable_offsets(ends: &[Ends]) -> u64 {
-    let unstable_count = |ends: &Ends| {
+pub(super) fn unstable_offsets(ends: &[ReadableRange]) -> u64 {
+    let unstable_count = |ends: &ReadableRange| {
         ends.high_watermark
             .0
             .checked_sub(ends.last_stable_offset?.0)
@@ -163,18 +167,20 @@ pub(super) fn unstable_offsets(ends: &[Ends]) -> u64 {
 }
 
 impl PartitionCursor {
-    pub(super) fn take(&mut self, page: RecordPage) {
-        self.from = From::At(page.next);
+    pub(super) fn add_page(&mut self, page: RecordPage) {
+        self.from = StartPosition::At(page.next);
         self.is_end = page.is_end;
-        self.is_touched = true;
+        self.is_started = true;
         self.records = page.records;
-        self.latest = page.reached.map_or(self.latest, |reached| reached.0);
+        self.next_timestamp = page
+            .reached
+            .map_or(self.next_timestamp, |reached| reached.0);
         let total = page.start.0.saturating_sub(page.floor.0) as f64;
         let remaining = page.next.0.saturating_sub(page.floor.0) as f64;
-        self.part = match self.is_end || total == 0.0 {
+        self.fraction_read = match self.is_end || total == 0.0 {
             true => 1.0,
             // Each read covers a fraction of what remained.
-            false => 1.0 - (1.0 - self.part) * remaining / total,
+            false => 1.0 - (1.0 - self.fraction_read) * remaining / total,
         };
     }
 
@@ -184,20 +190,25 @@ impl PartitionCursor {
         match (next, direction, self.from) {
             (Some(next), Direction::Forward, _) => Some(next),
             (Some(next), Direction::Back, _) => Some(next.plus(1)),
-            (None, _, From::At(offset)) => Some(offset),
+            (None, _, StartPosition::At(offset)) => Some(offset),
             _ => None,
         }
     }
 }
 
 /// Returns the index of the partition that holds the next record in time order.
-fn next_in_time_order(heads: &[PartitionCursor], direction: Direction) -> Option<usize> {
-    let waiting = heads.iter().enumerate();
-    let waiting = waiting.filter(|(_, head)| !head.records.is_empty() || !head.is_end);
-    let time = |head: &PartitionCursor| head.records.front().map_or(head.latest, |it| it.timestamp);
+fn next_in_time_order(cursors: &[PartitionCursor], direction: Direction) -> Option<usize> {
+    let waiting = cursors.iter().enumerate();
+    let waiting = waiting.filter(|(_, cursor)| !cursor.records.is_empty() || !cursor.is_end);
+    let time = |cursor: &PartitionCursor| {
+        cursor
+            .records
+            .front()
+            .map_or(cursor.next_timestamp, |it| it.timestamp)
+    };
     let found = match direction {
-        Direction::Forward => waiting.min_by_key(|(_, head)| time(head)),
-        Direction::Back => waiting.max_by_key(|(_, head)| time(head)),
+        Direction::Forward => waiting.min_by_key(|(_, cursor)| time(cursor)),
+        Direction::Back => waiting.max_by_key(|(_, cursor)| time(cursor)),
     };
     found.map(|(at, _)| at)
 }
@@ -210,7 +221,7 @@ pub(super) async fn open_cursors(
     plan: &ReadPlan,
     partition_filter: Option<u32>,
     query: &Query,
-) -> Result<(Vec<PartitionCursor>, Vec<Ends>, Vec<Missing>), Problem> {
+) -> Result<(Vec<PartitionCursor>, Vec<ReadableRange>, Vec<Missing>), Problem> {
     if let Some(partition_filter) = partition_filter
         && partition_filter as usize >= topic.partitions.len()
     {
@@ -222,7 +233,7 @@ pub(super) async fn open_cursors(
         let mut start_offsets = plan.start_offsets.iter();
         let start_offset = start_offsets.find(|(partition, _)| *partition == log.partition.0);
         start_offset
-            .map(|(_, offset)| From::At(*offset))
+            .map(|(_, offset)| StartPosition::At(*offset))
             .or(plan.others)
     };
     let is_selected = |log: &LogId| {
@@ -237,7 +248,7 @@ pub(super) async fn open_cursors(
         let (leader, caller) = (partition.leader.or(partition.last_leader), &caller);
         async move { (*log, leader, cluster_queries.ends(caller, *log).await) }
     });
-    let (mut heads, mut ends) = (Vec::new(), Vec::new());
+    let (mut cursors, mut ends) = (Vec::new(), Vec::new());
     let mut failed_brokers: BTreeMap<(Option<BrokerId>, String), u32> = BTreeMap::new();
     for (log, leader, offsets) in join::all(calls, MAX_CONCURRENCY).await {
         let offsets = match offsets {
@@ -249,21 +260,21 @@ pub(super) async fn open_cursors(
                 continue;
             }
         };
-        ends.push(Ends {
+        ends.push(ReadableRange {
             partition: log.partition.0,
             log_start: Long(offsets.log_start.0),
             high_watermark: Long(offsets.high_watermark.0),
             last_stable_offset: offsets.last_stable.map(|offset| Long(offset.0)),
         });
-        heads.push(PartitionCursor {
+        cursors.push(PartitionCursor {
             log,
             from: start_offset(&log).expect("partitions without a position were filtered out"),
             records: VecDeque::new(),
             is_end: false,
-            is_touched: false,
+            is_started: false,
             has_priority: false,
-            latest: offsets.latest.0,
-            part: 0.0,
+            next_timestamp: offsets.latest.0,
+            fraction_read: 0.0,
         });
     }
     let failed_brokers = failed_brokers.into_iter();
@@ -274,9 +285,9 @@ pub(super) async fn open_cursors(
         why: reason,
     });
     let mut missing: Vec<Missing> = failed_brokers.collect();
-    if plan.way == Direction::Forward && heads.len() > MAX_MERGED_PARTITIONS {
-        remaining += heads.len() - MAX_MERGED_PARTITIONS;
-        heads.truncate(MAX_MERGED_PARTITIONS);
+    if plan.direction == Direction::Forward && cursors.len() > MAX_MERGED_PARTITIONS {
+        remaining += cursors.len() - MAX_MERGED_PARTITIONS;
+        cursors.truncate(MAX_MERGED_PARTITIONS);
     }
     if remaining > 0 {
         let reason = "too many partitions to read at once; select one with partition=";
@@ -287,34 +298,40 @@ pub(super) async fn open_cursors(
             why: reason.to_owned(),
         });
     }
-    Ok((heads, ends, missing))
+    Ok((cursors, ends, missing))
 }
 
 pub(super) fn query(request: &Request<'_>) -> Result<Arc<Query>, Problem> {
     let query = Query::parse(request.query.value("q").unwrap_or_default());
-    query
-        .map(Arc::new)
-        .map_err(|fault| Problem::query(format!("letter {}: {}", fault.at + 1, fault.message)))
+    query.map(Arc::new).map_err(|error| {
+        Problem::bad_request(format!("character {}: {}", error.at + 1, error.message))
+    })
 }
 
 fn read_plan(request: &Request<'_>) -> Result<ReadPlan, Problem> {
     if let Some(cursor) = request.query.value("cursor") {
         return parse_cursor(cursor).ok_or_else(|| {
-            Problem::query("`cursor` must be the `next` value of an earlier response")
+            Problem::bad_request("`cursor` must be the `next` value of an earlier response")
         });
     }
     match request.query.value("from").unwrap_or("newest") {
-        "newest" => Ok(ReadPlan::all_partitions(Direction::Back, From::End)),
-        "oldest" => Ok(ReadPlan::all_partitions(Direction::Forward, From::Start)),
+        "newest" => Ok(ReadPlan::all_partitions(
+            Direction::Back,
+            StartPosition::End,
+        )),
+        "oldest" => Ok(ReadPlan::all_partitions(
+            Direction::Forward,
+            StartPosition::Start,
+        )),
         from => match (from.strip_prefix('@'), from.split_once(':')) {
             (Some(text), _) => {
-                let time = time::parse(text, clock::timestamp().0).map_err(Problem::query)?;
-                let since = From::Since(Timestamp(time));
+                let time = time::parse(text, clock::timestamp().0).map_err(Problem::bad_request)?;
+                let since = StartPosition::Since(Timestamp(time));
                 Ok(ReadPlan::all_partitions(Direction::Forward, since))
             }
             (None, Some(position)) => match (position.0.parse(), position.1.parse()) {
                 (Ok(partition), Ok(offset)) => Ok(ReadPlan {
-                    way: Direction::Forward,
+                    direction: Direction::Forward,
                     start_offsets: vec![(partition, Offset(offset))],
                     others: None,
                 }),
@@ -326,7 +343,7 @@ fn read_plan(request: &Request<'_>) -> Result<ReadPlan, Problem> {
 }
 
 fn unknown_position(from: &str) -> Problem {
-    Problem::query(format!(
+    Problem::bad_request(format!(
         "`from` must be newest, oldest, @TIME or PARTITION:OFFSET, not `{from}`"
     ))
 }
@@ -338,7 +355,7 @@ pub(super) fn parse_cursor(text: &str) -> Option<ReadPlan> {
         None => (Direction::Back, text),
     };
     let (text, others) = match text.strip_suffix('*') {
-        Some(text) => (text.trim_end_matches(','), Some(From::End)),
+        Some(text) => (text.trim_end_matches(','), Some(StartPosition::End)),
         None => (text, None),
     };
     let start_offsets = text
@@ -349,7 +366,7 @@ pub(super) fn parse_cursor(text: &str) -> Option<ReadPlan> {
             Some((partition.parse().ok()?, Offset(offset.parse().ok()?)))
         });
     Some(ReadPlan {
-        way: direction,
+        direction,
         start_offsets: start_offsets.collect::<Option<_>>()?,
         others,
     })
@@ -357,26 +374,27 @@ pub(super) fn parse_cursor(text: &str) -> Option<ReadPlan> {
 
 /// Returns the cursor from which to resume, such as `3:91204117,0:17`. A trailing `*` covers
 /// partitions not started yet. Returns `None` if all records have been returned.
-pub(super) fn cursor(heads: &[PartitionCursor], direction: Direction) -> Option<String> {
-    if heads
+pub(super) fn cursor(cursors: &[PartitionCursor], direction: Direction) -> Option<String> {
+    if cursors
         .iter()
-        .all(|head| head.is_end && head.records.is_empty())
+        .all(|partition| partition.is_end && partition.records.is_empty())
     {
         return None;
     }
     // With many partitions, list only those that have been read.
-    let is_listed =
-        |head: &&PartitionCursor| heads.len() <= MAX_MERGED_PARTITIONS || head.is_touched;
-    let entries = heads.iter().filter(is_listed).filter_map(|head| {
-        let offset = head.resume_offset(direction)?;
-        let is_exhausted = head.is_end && head.records.is_empty();
+    let is_listed = |partition: &&PartitionCursor| {
+        cursors.len() <= MAX_MERGED_PARTITIONS || partition.is_started
+    };
+    let entries = cursors.iter().filter(is_listed).filter_map(|partition| {
+        let offset = partition.resume_offset(direction)?;
+        let is_exhausted = partition.is_end && partition.records.is_empty();
         // A partition read back to its start must stay listed, or it would be read again from the
         // end.
         (!is_exhausted || direction == Direction::Back)
-            .then(|| format!("{}:{offset}", head.log.partition))
+            .then(|| format!("{}:{offset}", partition.log.partition))
     });
     let mut entries: Vec<String> = entries.collect();
-    if direction == Direction::Back && heads.iter().any(|head| !head.is_touched) {
+    if direction == Direction::Back && cursors.iter().any(|partition| !partition.is_started) {
         entries.push("*".to_owned());
     }
     let entries = entries.join(",");
@@ -393,10 +411,10 @@ pub(super) fn resolve_position(
     partition: &str,
     offset: &str,
 ) -> Result<(LogId, Offset), Problem> {
-    let topic = readable(request, name)?;
+    let topic = readable_topic(request, name)?;
     let number = |text: &str| text.parse::<u64>().ok();
     let (Some(partition), Some(offset)) = (number(partition), number(offset)) else {
-        return Err(Problem::query(
+        return Err(Problem::bad_request(
             "the partition and the offset must be numbers",
         ));
     };
@@ -421,7 +439,7 @@ pub(super) async fn next_record(
     request: &Request<'_>,
     log: LogId,
     direction: Direction,
-    from: From,
+    from: StartPosition,
     max_shown_bytes: usize,
 ) -> Result<Option<Record>, Rejection> {
     let requested = RecordRange {
@@ -448,12 +466,12 @@ pub(super) async fn describe(
     offset: &str,
 ) -> ApiResult {
     let (log, offset) = resolve_position(request, name, partition, offset)?;
-    let _permit = request.console.turn().await?;
+    let _permit = request.console.read_permit().await?;
     let found = next_record(
         request,
         log,
         Direction::Forward,
-        From::At(offset),
+        StartPosition::At(offset),
         OPENED_BYTES,
     )
     .await?;
@@ -464,16 +482,16 @@ pub(super) async fn describe(
         );
         return Err(Rejection::new(ErrorCode::OffsetOutOfRange, message).into());
     };
-    let previous = next_record(request, log, Direction::Back, From::At(offset), 0).await?;
+    let previous = next_record(request, log, Direction::Back, StartPosition::At(offset), 0).await?;
     let next = next_record(
         request,
         log,
         Direction::Forward,
-        From::At(offset.plus(1)),
+        StartPosition::At(offset.plus(1)),
         0,
     )
     .await?;
-    Ok(json(&OneRecord {
+    Ok(json(&RecordDetails {
         record,
         previous: previous.map(|it| it.offset),
         next: next.map(|it| it.offset),
@@ -493,9 +511,9 @@ mod tests {
             plan.start_offsets,
             [(3, Offset(91_204_117)), (0, Offset(17))]
         );
-        assert!(plan.way == Direction::Back && plan.others == Some(From::End));
+        assert!(plan.direction == Direction::Back && plan.others == Some(StartPosition::End));
         let plan = parse_cursor("f0:17").unwrap();
-        assert!(plan.way == Direction::Forward && plan.others.is_none());
+        assert!(plan.direction == Direction::Forward && plan.others.is_none());
         for invalid in ["3", "a:1", "1:b", "f1:2;"] {
             assert!(parse_cursor(invalid).is_none(), "{invalid}");
         }

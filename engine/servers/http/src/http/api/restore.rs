@@ -28,12 +28,12 @@ pub(super) async fn cluster(request: &Request<'_>) -> ApiResult {
 /// `GET storage/restore`.
 pub(super) async fn report(request: &Request<'_>) -> ApiResult {
     backup::authorize(&request.caller())?;
-    let job = request.query.number("job").map_err(Problem::query)?;
-    let job = job.ok_or_else(|| Problem::query("`job` is required".to_owned()))?;
+    let job = request.query.number("job").map_err(Problem::bad_request)?;
+    let job = job.ok_or_else(|| Problem::bad_request("`job` is required".to_owned()))?;
     let from = request
         .query
         .number("from")
-        .map_err(Problem::query)?
+        .map_err(Problem::bad_request)?
         .unwrap_or(0);
     respond(request, RestoreRequest::Report { job, from }).await
 }

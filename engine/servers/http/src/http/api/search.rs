@@ -24,11 +24,11 @@ use hyper::StatusCode;
 use millrace_console::keys::likely_partitions;
 use millrace_console::query::Query;
 use millrace_console::record::{LISTED_BYTES, Record};
-use millrace_console::responses::{Following, Missing, Progress, SearchEnd, Undecoded};
+use millrace_console::responses::{FollowProgress, Missing, Progress, SearchEnd, Undecoded};
 use millrace_console::time;
 use millrace_model::{Timestamp, TopicId};
 use millrace_net::http::Reply;
-use millrace_operations::operations::browse::{Direction, From, RecordRange};
+use millrace_operations::operations::browse::{Direction, RecordRange, StartPosition};
 use millrace_runtime::sleep;
 use millrace_shard::budget::Permit;
 use millrace_shard::clock;
@@ -36,7 +36,7 @@ use serde::Serialize;
 
 use super::problem::Problem;
 use super::records::{
-    PartitionCursor, ReadPlan, cursor, open_cursors, parse_cursor, query, readable,
+    PartitionCursor, ReadPlan, cursor, open_cursors, parse_cursor, query, readable_topic,
     unstable_offsets,
 };
 use super::{ApiResult, Request};
@@ -70,7 +70,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// State common to `search` and `follow`.
 struct StreamState {
     console: Rc<Console>,
-    visitor: HttpClient,
+    client: HttpClient,
     topic: TopicId,
     cursors: Vec<PartitionCursor>,
     query: Arc<Query>,
@@ -94,11 +94,11 @@ struct Search {
 
 struct Follow {
     stream: StreamState,
-    reported: Following,
+    reported: FollowProgress,
     is_first: bool,
     /// Number of records that the rate limit currently allows.
     allowance: f64,
-    scanned: Instant,
+    scanned_at: Instant,
     is_finished: bool,
 }
 
@@ -118,7 +118,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
     {
         None | Some("oldest") => None,
         Some(from) => {
-            let since = time::parse(from, clock::timestamp().0).map_err(Problem::query)?;
+            let since = time::parse(from, clock::timestamp().0).map_err(Problem::bad_request)?;
             Some(Timestamp(since))
         }
     };
@@ -127,8 +127,8 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
     let cursor = cursor.or_else(|| request.query.value("cursor"));
     let plan = match cursor {
         Some(cursor) => parse_cursor(cursor)
-            .ok_or_else(|| Problem::query("`cursor` must come from an earlier search"))?,
-        None => ReadPlan::all_partitions(Direction::Back, From::End),
+            .ok_or_else(|| Problem::bad_request("`cursor` must come from an earlier search"))?,
+        None => ReadPlan::all_partitions(Direction::Back, StartPosition::End),
     };
     let search = Search {
         stream: open_stream(request, name, &plan).await?,
@@ -152,8 +152,11 @@ async fn open_stream(
     name: &str,
     plan: &ReadPlan,
 ) -> Result<StreamState, Problem> {
-    let topic = readable(request, name)?;
-    let partition_filter = request.query.number("partition").map_err(Problem::query)?;
+    let topic = readable_topic(request, name)?;
+    let partition_filter = request
+        .query
+        .number("partition")
+        .map_err(Problem::bad_request)?;
     let query = query(request)?;
     let permit = request.console.stream_permit().await?;
     let (mut cursors, ends, missing) =
@@ -161,13 +164,13 @@ async fn open_stream(
     if let Some(key) = query.key() {
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         let likely = likely_partitions(key.as_bytes(), count);
-        for head in &mut cursors {
-            head.has_priority = likely.contains(&head.log.partition.0);
+        for partition in &mut cursors {
+            partition.has_priority = likely.contains(&partition.log.partition.0);
         }
     }
     Ok(StreamState {
         console: Rc::clone(request.console),
-        visitor: request.visitor.clone(),
+        client: request.client.clone(),
         topic: topic.id,
         cursors,
         query,
@@ -180,7 +183,7 @@ async fn open_stream(
 
 impl StreamState {
     fn renew(&mut self) -> Result<(), Problem> {
-        self.visitor.renew(&self.console, self.topic)
+        self.client.renew(&self.console, self.topic)
     }
 }
 
@@ -218,21 +221,21 @@ impl Search {
             (reason, _) => return self.end(reason.unwrap_or("all")),
         };
         let remaining_hits = usize::try_from(MAX_HITS - self.progress.hits).unwrap_or(0);
-        let watch = &mut self.stream;
+        let stream = &mut self.stream;
         let requested = RecordRange {
             way: Direction::Back,
-            from: watch.cursors[at].from,
+            from: stream.cursors[at].from,
             since: self.since,
-            query: Arc::clone(&watch.query),
+            query: Arc::clone(&stream.query),
             records: remaining_hits,
             bytes: CHUNK_BYTES,
             shown: LISTED_BYTES,
         };
-        let shard = &watch.console.shard;
-        let caller = watch.visitor.caller(shard);
-        let cluster_queries = &watch.console.cluster_queries;
+        let shard = &stream.console.shard;
+        let caller = stream.client.caller(shard);
+        let cluster_queries = &stream.console.cluster_queries;
         let mut page = match cluster_queries
-            .read(&caller, watch.cursors[at].log, requested)
+            .read(&caller, stream.cursors[at].log, requested)
             .await
         {
             Ok(page) => page,
@@ -251,10 +254,10 @@ impl Search {
         for hit in std::mem::take(&mut page.records) {
             self.events.push_back(event("hit", None, &hit));
         }
-        watch.cursors[at].take(page);
+        stream.cursors[at].add_page(page);
         shard.replicas().throttle_reader(read).await;
-        if millrace_runtime::elapsed(watch.reported_at) >= PROGRESS_INTERVAL {
-            watch.reported_at = millrace_runtime::now();
+        if millrace_runtime::elapsed(stream.reported_at) >= PROGRESS_INTERVAL {
+            stream.reported_at = millrace_runtime::now();
             self.report_progress();
         }
     }
@@ -262,20 +265,29 @@ impl Search {
     /// Returns the partition with the newest unread records, preferring those likely to contain the
     /// key.
     fn next_partition(&self) -> Option<usize> {
-        let heads = self.stream.cursors.iter().enumerate();
-        let open = heads.filter(|(_, head)| !head.is_end);
-        let nearest = open.max_by_key(|(at, head)| (head.has_priority, head.latest, Reverse(*at)));
+        let cursors = self.stream.cursors.iter().enumerate();
+        let open = cursors.filter(|(_, partition)| !partition.is_end);
+        let nearest = open.max_by_key(|(at, partition)| {
+            (
+                partition.has_priority,
+                partition.next_timestamp,
+                Reverse(*at),
+            )
+        });
         nearest.map(|(at, _)| at)
     }
 
     fn report_progress(&mut self) {
-        let heads = &self.stream.cursors;
-        let open = heads.iter().filter(|head| !head.is_end);
+        let cursors = &self.stream.cursors;
+        let open = cursors.iter().filter(|partition| !partition.is_end);
         // For a partition not started yet, this is its newest timestamp.
-        self.progress.back_to_ms = open.map(|head| head.latest).max();
-        let parts: f64 = heads.iter().map(|head| head.part).sum();
-        self.progress.part = parts / heads.len().max(1) as f64;
-        let cursor = cursor(heads, Direction::Back);
+        self.progress.back_to_ms = open.map(|partition| partition.next_timestamp).max();
+        let parts: f64 = cursors
+            .iter()
+            .map(|partition| partition.fraction_read)
+            .sum();
+        self.progress.part = parts / cursors.len().max(1) as f64;
+        let cursor = cursor(cursors, Direction::Back);
         let progress = event("progress", cursor.as_deref(), &self.progress);
         self.events.push_back(progress);
     }
@@ -299,16 +311,16 @@ impl Search {
 pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
     let plan = match request.http.header("last-event-id") {
         Some(cursor) => {
-            parse_cursor(cursor).ok_or_else(|| Problem::query("invalid `Last-Event-ID`"))?
+            parse_cursor(cursor).ok_or_else(|| Problem::bad_request("invalid `Last-Event-ID`"))?
         }
-        None => ReadPlan::all_partitions(Direction::Forward, From::End),
+        None => ReadPlan::all_partitions(Direction::Forward, StartPosition::End),
     };
     let follow = Follow {
         stream: open_stream(request, name, &plan).await?,
-        reported: Following::default(),
+        reported: FollowProgress::default(),
         is_first: true,
         allowance: MAX_RECORDS_PER_SECOND as f64,
-        scanned: millrace_runtime::now(),
+        scanned_at: millrace_runtime::now(),
         is_finished: false,
     };
     let events = unfold(follow, |mut follow| async move {
@@ -331,7 +343,7 @@ impl Follow {
                 sleep(POLL_INTERVAL).await;
             }
             let mut events = Vec::new();
-            match self.inspect().await {
+            match self.read_new_records().await {
                 Ok(records) => {
                     events.extend(records.iter().map(|record| event("hit", None, record)))
                 }
@@ -353,41 +365,43 @@ impl Follow {
         None
     }
 
-    async fn inspect(&mut self) -> Result<Vec<Record>, Problem> {
+    async fn read_new_records(&mut self) -> Result<Vec<Record>, Problem> {
         self.stream.renew()?;
         let mut records = Vec::new();
-        let seconds = millrace_runtime::elapsed(self.scanned).as_secs_f64();
-        self.scanned = millrace_runtime::now();
+        let seconds = millrace_runtime::elapsed(self.scanned_at).as_secs_f64();
+        self.scanned_at = millrace_runtime::now();
         self.allowance = (self.allowance + seconds * MAX_RECORDS_PER_SECOND as f64)
             .min(MAX_RECORDS_PER_SECOND as f64);
         let allowed = self.allowance as usize;
-        let watch = &mut self.stream;
-        let cluster_queries = &watch.console.cluster_queries;
-        let caller = watch.visitor.caller(&watch.console.shard);
-        for head in &mut watch.cursors {
+        let stream = &mut self.stream;
+        let cluster_queries = &stream.console.cluster_queries;
+        let caller = stream.client.caller(&stream.console.shard);
+        for partition in &mut stream.cursors {
             let requested = RecordRange {
                 way: Direction::Forward,
-                from: head.from,
+                from: partition.from,
                 since: None,
-                query: Arc::clone(&watch.query),
+                query: Arc::clone(&stream.query),
                 records: allowed.saturating_sub(records.len()).max(1),
                 bytes: CHUNK_BYTES,
                 shown: LISTED_BYTES,
             };
-            let page = cluster_queries.read(&caller, head.log, requested).await?;
+            let page = cluster_queries
+                .read(&caller, partition.log, requested)
+                .await?;
             self.reported.records += page.next.0.saturating_sub(page.start.0);
             if !page.is_end {
                 // Records arrive faster than they can be sent: count and skip the rest.
                 let end = cluster_queries
-                    .ends(&caller, head.log)
+                    .ends(&caller, partition.log)
                     .await?
                     .high_watermark;
                 self.reported.records += end.0.saturating_sub(page.next.0);
-                head.from = From::At(end);
+                partition.from = StartPosition::At(end);
             } else {
-                head.from = From::At(page.next);
+                partition.from = StartPosition::At(page.next);
             }
-            head.is_touched = true;
+            partition.is_started = true;
             records.extend(page.records);
         }
         // The reads may have returned records that were written after a permission ended.

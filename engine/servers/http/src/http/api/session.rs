@@ -29,7 +29,7 @@ struct LoginForm {
 
 /// Rejects clients that are not allowed to make any changes.
 pub(super) fn check_may_change(request: &Request<'_>) -> Result<(), Problem> {
-    match denial_reason(request.shard, request.visitor) {
+    match denial_reason(request.shard, request.client) {
         None => Ok(()),
         Some(reason) => {
             let code = ErrorCode::ClusterAuthorizationFailed;
@@ -38,11 +38,11 @@ pub(super) fn check_may_change(request: &Request<'_>) -> Result<(), Problem> {
     }
 }
 
-fn denial_reason(shard: &Shard, visitor: &HttpClient) -> Option<&'static str> {
-    match visitor.login {
+fn denial_reason(shard: &Shard, client: &HttpClient) -> Option<&'static str> {
+    match client.login {
         Some(_) => None,
         None if is_restricted(shard) => Some("you must log in to make changes"),
-        None if visitor.is_local => None,
+        None if client.is_local => None,
         None => {
             Some("without authentication, changes are allowed only from the broker's own machine")
         }
@@ -51,20 +51,20 @@ fn denial_reason(shard: &Shard, visitor: &HttpClient) -> Option<&'static str> {
 
 /// `GET session`.
 pub(super) fn describe(request: &Request<'_>) -> Reply {
-    json(&session(request.shard, request.visitor))
+    json(&session(request.shard, request.client))
 }
 
-fn session(shard: &Shard, visitor: &HttpClient) -> Session {
-    let denial = denial_reason(shard, visitor);
-    let is_admitted = visitor.login.is_some() || !shard.access().requires_logins();
+fn session(shard: &Shard, client: &HttpClient) -> Session {
+    let denial = denial_reason(shard, client);
+    let is_admitted = client.login.is_some() || !shard.access().requires_logins();
     Session {
-        user: visitor.user().map(|user| user.name().to_owned()),
+        user: client.user().map(|user| user.name().to_owned()),
         may_change: denial.is_none(),
         why_not: denial.map(str::to_owned),
         logins: is_restricted(shard),
         tokens: shard.access().setup().has_issuer,
         sees_all: is_admitted
-            && visitor
+            && client
                 .caller(shard)
                 .can(Operation::Describe, Resource::CLUSTER),
     }
@@ -74,7 +74,7 @@ fn session(shard: &Shard, visitor: &HttpClient) -> Session {
 pub(super) async fn log_in(request: &Request<'_>) -> ApiResult {
     let (console, shard) = (request.console, request.shard);
     let form: LoginForm = body(request)?;
-    let address = request.visitor.address;
+    let address = request.client.address;
     let login = match (
         form.user,
         form.password.map(Secret::from),
@@ -84,7 +84,11 @@ pub(super) async fn log_in(request: &Request<'_>) -> ApiResult {
             Login::by_password(console, address, &user, &password, MECHANISM).await?
         }
         (None, None, Some(token)) => Login::by_token(shard, request.http, address, &token).await?,
-        _ => return Err(Problem::query("send `user` and `password`, or `token`")),
+        _ => {
+            return Err(Problem::bad_request(
+                "send `user` and `password`, or `token`",
+            ));
+        }
     };
     // The password may have changed while it was being checked.
     login.check(console)?;
@@ -98,20 +102,20 @@ pub(super) async fn log_in(request: &Request<'_>) -> ApiResult {
         let code = ErrorCode::UnknownServerError;
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, error.to_string())
     })?;
-    let visitor = HttpClient {
+    let client = HttpClient {
         login: Some(login),
-        ..request.visitor.clone()
+        ..request.client.clone()
     };
     let cookie = sessions::cookie(shard, request.http, &token);
-    Ok(json(&session(shard, &visitor)).with("set-cookie", cookie))
+    Ok(json(&session(shard, &client)).with("set-cookie", cookie))
 }
 
 /// `DELETE session`.
-pub(super) fn end(request: &Request<'_>) -> Reply {
+pub(super) fn log_out(request: &Request<'_>) -> Reply {
     let (shard, http_request) = (request.shard, request.http);
     let anonymous = HttpClient {
         login: None,
-        ..request.visitor.clone()
+        ..request.client.clone()
     };
     let reply = json(&session(shard, &anonymous));
     // The cookie's name contains a part of the cluster ID, which anonymous clients must not learn.

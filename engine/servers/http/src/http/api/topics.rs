@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use millrace_console::record::Long;
 use millrace_console::responses::{
-    Missing, OneTopic, Partition, Partitions, Setting, Topic, Topics,
+    Missing, Partition, Partitions, Setting, Topic, TopicDetails, Topics,
 };
 use millrace_model::{BrokerId, LogId, is_internal_topic};
 use millrace_operations::cluster_queries::FailedBroker;
@@ -37,7 +37,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         Some("rate") => Order::Rate,
         Some(other) => {
             let message = format!("`sort` must be name, bytes or rate, not `{other}`");
-            return Err(Problem::query(message));
+            return Err(Problem::bad_request(message));
         }
     };
     let limit = request.limit()?;
@@ -46,16 +46,21 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     let rates = rates.await?;
     let mut weights = None;
     if order != Order::Name {
-        let empty = HashMap::with_capacity_and_hasher(rates.of.len(), Default::default());
+        let empty = HashMap::with_capacity_and_hasher(rates.by_topic.len(), Default::default());
         let weights = weights.insert(empty);
-        let weight_of = |(topic, (sum, rates)): (&_, &(figures::Sum, Option<[f64; 2]>))| {
-            let weight = match order {
-                Order::Rate => rates.map_or(sum.taken.bytes, |[bytes, _]| bytes as u64),
-                _ => sum.bytes,
+        let weight_of =
+            |(topic, (sum, rates)): (&_, &(figures::TopicFigures, Option<[f64; 2]>))| {
+                let weight = match order {
+                    Order::Rate => rates.map_or(sum.taken.bytes, |[bytes, _]| bytes as u64),
+                    _ => sum.bytes,
+                };
+                weights.insert(*topic, weight);
             };
-            weights.insert(*topic, weight);
-        };
-        request.shard.pace().for_each(&rates.of, weight_of).await;
+        request
+            .shard
+            .pace()
+            .for_each(&rates.by_topic, weight_of)
+            .await;
     }
     let requested = TopicFilter {
         term: request.query.value("match").unwrap_or_default(),
@@ -74,7 +79,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         total: page.total,
         next: last.map(|last| last.name.clone()),
         topics: rows,
-        near: page.near.iter().map(ToString::to_string).collect(),
+        near: page.suggestions.iter().map(ToString::to_string).collect(),
         missing: missing_leaders(request.shard, page.topics.iter(), &rates.failed_brokers),
     }))
 }
@@ -95,7 +100,7 @@ fn row(
 ) -> Topic {
     let cluster = shard.metadata().cluster();
     let settings = topic_settings_of(shard, topic);
-    let (sum, rates) = match rates.of.get(&topic.id) {
+    let (sum, rates) = match rates.by_topic.get(&topic.id) {
         Some((sum, rates)) => (Some(sum.bytes), *rates),
         None => (None, None),
     };
@@ -163,7 +168,7 @@ pub(super) async fn describe(request: &Request<'_>, name: &str) -> ApiResult {
     let caller = request.caller();
     let rates = request.console.topic_rates(&caller, false).await?;
     let damaged = corrupt_topics(request).await?;
-    Ok(json(&OneTopic {
+    Ok(json(&TopicDetails {
         topic: row(shard, &topic, &rates, &damaged),
         configs,
         groups: groups::of_topic(request, name).await?,
@@ -175,7 +180,10 @@ pub(super) async fn describe(request: &Request<'_>, name: &str) -> ApiResult {
 pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
     let shard = request.shard;
     let topic = topics::describe(shard, &request.caller(), name)?;
-    let after: Option<u32> = request.query.number("after").map_err(Problem::query)?;
+    let after: Option<u32> = request
+        .query
+        .number("after")
+        .map_err(Problem::bad_request)?;
     let from = after.map_or(0, |after| after.saturating_add(1) as usize);
     let page = topic.logs().skip(from).take(request.limit()?);
     let page: Vec<_> = page.collect();

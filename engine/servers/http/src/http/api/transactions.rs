@@ -183,7 +183,7 @@ async fn list_open(
 const fn failed(broker: BrokerId, reason: String) -> FailedBroker {
     FailedBroker {
         broker,
-        why: reason,
+        reason,
         is_unavailable: false,
     }
 }

@@ -12,9 +12,9 @@ use super::world::{Outcomes, World, run, until};
 async fn reconnect_lagging(batches: u64, min_in_sync: u32) -> Rc<World> {
     let world = World::new(2, min_in_sync).await;
     let leader = world.broker(1);
-    leader.context.throttle.bound(NonZeroU64::new(1), None);
+    leader.context.throttle.set_limits(NonZeroU64::new(1), None);
     until("broker 1 leads", || leader.partition.is_leader()).await;
-    world.lose(2);
+    world.isolate(2);
     let (outcomes, value) = (Rc::<Outcomes>::default(), "v".repeat(30_000));
     for slot in 0..batches {
         leader
@@ -31,7 +31,7 @@ fn is_throttled(world: &World) -> bool {
         .broker(1)
         .context
         .throttle
-        .turn(millrace_runtime::now())
+        .permission(millrace_runtime::now())
         != Permission::Now
 }
 
@@ -49,7 +49,7 @@ fn a_follower_that_lacks_many_bytes_is_throttled_until_the_limit_is_lifted() {
         until("one batch is copied", || world.broker(2).end() > 0).await;
         assert!(is_throttled(&world));
         assert_eq!((world.broker(2).end(), world.in_sync()), (10, vec![1]));
-        world.broker(1).context.throttle.bound(None, None);
+        world.broker(1).context.throttle.set_limits(None, None);
         rejoins(&world).await;
     });
 }

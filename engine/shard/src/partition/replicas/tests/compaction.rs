@@ -49,11 +49,11 @@ async fn compact(broker: &Broker) -> u64 {
 async fn newest(broker: &Broker) -> BTreeMap<Vec<u8>, Offset> {
     let bytes = broker.bytes().await;
     let (mut rest, mut newest) = (&bytes[..], BTreeMap::new());
-    let (mut next, mut scratch) = (Offset::ZERO, Decompressor::new());
+    let (mut next, mut decompressor) = (Offset::ZERO, Decompressor::new());
     while !rest.is_empty() {
         let frame = Frame::check_stored(rest, LOG.checksum_seed()).unwrap();
         assert_eq!(frame.header().base_offset, next, "a log has no gaps");
-        for record in frame.batch().records(&mut scratch, 1 << 20).unwrap() {
+        for record in frame.batch().records(&mut decompressor, 1 << 20).unwrap() {
             let record = record.unwrap();
             newest.insert(record.key.unwrap().to_vec(), record.offset);
         }
@@ -81,7 +81,7 @@ fn a_follower_resumes_inside_a_compacted_range() {
             follower.end() == BEFORE * 10
         })
         .await;
-        world.lose(2);
+        world.isolate(2);
 
         let total = BEFORE + WHILE_OFFLINE;
         produce(&leader, &outcomes, BEFORE..total);
@@ -111,7 +111,7 @@ fn a_follower_resumes_inside_a_compacted_range() {
 
         // The follower becomes leader, and the old leader follows a log that was compacted
         // differently.
-        world.lose(1);
+        world.isolate(1);
         until("broker 2 leads", || follower.partition.is_leader()).await;
         produce(&follower, &outcomes, total..total + 10);
         until("all batches are acknowledged", || {
@@ -132,7 +132,7 @@ fn uncommitted_records_are_not_compacted() {
         until("broker 1 leads", || leader.partition.is_leader()).await;
         compact_by_key(&leader);
         let outcomes = Rc::<Outcomes>::default();
-        world.lose(2);
+        world.isolate(2);
         until("the leader sees the ISR shrink", || {
             leader.partition.in_sync().is_some_and(|set| set.len() == 1)
         })

@@ -18,7 +18,7 @@ async fn filled(replicas: u32, min_in_sync: u32) -> (Rc<World>, Rc<Broker>) {
     let leader = world.broker(1);
     until("broker 1 leads", || leader.partition.is_leader()).await;
     if replicas == 3 {
-        world.lose(3);
+        world.isolate(3);
     }
     let outcomes = &Rc::<Outcomes>::default();
     for slot in 0..BATCHES {
@@ -104,7 +104,7 @@ fn a_corrupt_leader_resigns_and_refetches_from_its_successor() {
 fn the_last_isr_member_skips_no_record_of_an_eligible_replica() {
     run(|| async {
         let (world, leader) = filled(2, 2).await;
-        world.lose(2);
+        world.isolate(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage(&world, 1).await;
         millrace_runtime::sleep(Duration::from_millis(300)).await;
@@ -128,7 +128,7 @@ async fn append_and_reelect(world: &World, outcomes: &Rc<Outcomes>, first: u64) 
     }
     // To be in sync in a new epoch, the follower needs all earlier records.
     let before = leader.partition.leader_epoch();
-    world.lose(1);
+    world.isolate(1);
     world.reconnect(1);
     until("the broker is the leader again", || {
         leader.partition.leading_epoch() > Some(before)
@@ -149,7 +149,7 @@ fn an_eligible_replica_ending_just_after_the_damage_takes_over() {
         let outcomes = Rc::<Outcomes>::default();
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
         until("the batch is acknowledged", || outcomes.of(0).is_some()).await;
-        world.lose(2);
+        world.isolate(2);
         append_and_reelect(&world, &outcomes, 1).await;
         damage(&world, 1).await;
         world.reconnect(2);
@@ -163,7 +163,7 @@ fn records_also_missing_on_the_eligible_replica_are_skipped() {
         let world = World::new(2, 2).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        world.lose(2);
+        world.isolate(2);
         let outcomes = Rc::<Outcomes>::default();
         append_and_reelect(&world, &outcomes, 0).await;
         world.damage(1);
@@ -180,7 +180,7 @@ fn a_retry_of_a_lost_batch_is_not_acknowledged() {
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        leader.produce_in_order((&outcomes, 0), 0).unwrap();
+        leader.produce_idempotent((&outcomes, 0), 0).unwrap();
         for slot in 1..BATCHES {
             leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
             if slot % 100 == 99 {
@@ -194,7 +194,7 @@ fn a_retry_of_a_lost_batch_is_not_acknowledged() {
         .await;
         let (end, retry) = (
             leader.end(),
-            leader.produce_in_order((&outcomes, BATCHES), 0),
+            leader.produce_idempotent((&outcomes, BATCHES), 0),
         );
         let is_duplicated = retry.is_ok() && leader.end() > end;
         assert!(
@@ -235,7 +235,7 @@ async fn damage_and_recover(world: &World, n: usize) {
 fn the_last_replica_in_sync_hands_over_to_an_eligible_one_if_recovery_finds_damage() {
     run(|| async {
         let (world, leader) = filled(3, 2).await;
-        world.lose(2);
+        world.isolate(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage_and_recover(&world, 1).await;
         millrace_runtime::sleep(Duration::from_millis(300)).await;
@@ -259,7 +259,7 @@ fn a_replica_needed_for_min_isr_withdraws_before_truncation() {
             leader.partition.awaits_withdrawal()
         })
         .await;
-        world.lose(2);
+        world.isolate(2);
         until("the broker is the leader again", || {
             leader.partition.is_leader()
         })
@@ -275,7 +275,7 @@ fn a_replica_needed_for_min_isr_withdraws_before_truncation() {
 fn the_leader_skips_nothing_that_a_withdrawn_replica_still_has() {
     run(|| async {
         let (world, _) = filled(2, 2).await;
-        world.lose(2);
+        world.isolate(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage(&world, 1).await;
         world.reconnect(2);
@@ -288,7 +288,7 @@ fn the_leader_skips_nothing_that_a_withdrawn_replica_still_has() {
 fn damage_is_skipped_if_the_eligible_replica_returns_the_leadership() {
     run(|| async {
         let (world, leader) = filled(3, 2).await;
-        world.lose(2);
+        world.isolate(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage_and_recover(&world, 2).await;
         damage_and_recover(&world, 1).await;

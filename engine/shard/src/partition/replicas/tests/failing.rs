@@ -65,7 +65,7 @@ fn the_only_in_sync_replica_stays_leader_and_rejects_writes() {
         let world = World::new(2, 1).await;
         let first = world.broker(1);
         until("broker 1 leads", || first.partition.is_leader()).await;
-        world.lose(2);
+        world.isolate(2);
         until("the ISR contains only the leader", || {
             world.in_sync() == [1]
         })
@@ -92,13 +92,13 @@ fn batches_rolled_back_by_a_full_disk_are_retried_before_later_ones() {
         let broker = world.broker(1);
         until("the node is the leader", || broker.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        broker.produce_in_order((&outcomes, 0), 0).unwrap();
+        broker.produce_idempotent((&outcomes, 0), 0).unwrap();
         until("the append succeeds", || {
             outcomes.of(0) == Some(ErrorCode::None)
         })
         .await;
         let full = world.fill_disk(1);
-        broker.produce_in_order((&outcomes, 1), 1).unwrap();
+        broker.produce_idempotent((&outcomes, 1), 1).unwrap();
         until("the append completes", || outcomes.of(1).is_some()).await;
         assert_eq!(outcomes.of(1), Some(ErrorCode::KafkaStorageError));
         drop(full);
@@ -106,10 +106,10 @@ fn batches_rolled_back_by_a_full_disk_are_retried_before_later_ones() {
         produce(&broker, (&outcomes, &mut slot), Acks::All).await;
         // This batch was in flight when the disk filled. A sequence gap would end the producer's
         // epoch.
-        let following = broker.produce_in_order((&outcomes, 2), 2);
+        let following = broker.produce_idempotent((&outcomes, 2), 2);
         assert_eq!(following, Err(ErrorCode::KafkaStorageError));
         for (slot, n) in [(3, 1), (4, 2)] {
-            broker.produce_in_order((&outcomes, slot), n).unwrap();
+            broker.produce_idempotent((&outcomes, slot), n).unwrap();
             until("the append succeeds", || {
                 outcomes.of(slot) == Some(ErrorCode::None)
             })

@@ -150,7 +150,7 @@ fn an_invalid_follower_position_is_rejected_and_ignored() {
 fn a_subscription_is_confirmed_before_its_first_read_from_the_disk() {
     run(|| async {
         let world = World::new(2, 1).await;
-        world.lose(2);
+        world.isolate(2);
         let leader = leader(&world).await;
         let log = leader.partition.log();
         // An idle log releases its recent pages.
@@ -261,7 +261,7 @@ fn invalid_leader_messages_do_not_affect_the_follower() {
         let frames = first.bytes().await;
         let (fake_leader, receiver) = flume::bounded(8);
         *world.fake_leader.borrow_mut() = Some(fake_leader);
-        world.lose(2);
+        world.isolate(2);
         world.reconnect(2);
         for (body, payload) in invalid_messages(&frames) {
             let (out, from) = receiver.recv_async().await.unwrap();

@@ -65,7 +65,7 @@ fn replication_waiters_of_a_removed_partition_are_notified() {
         for slot in 0..3 {
             leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
-        leader.partition.end(ErrorCode::UnknownTopicId);
+        leader.partition.close(ErrorCode::UnknownTopicId);
         assert!((0..3).all(|slot| outcomes.of(slot) == Some(ErrorCode::UnknownTopicId)));
         assert_eq!(leader.partition.unsettled(), 0);
     });
@@ -136,7 +136,7 @@ fn a_deposed_leader_truncates_to_the_new_leaders_log() {
         }
         until("all batches are acknowledged", || outcomes.len() == 20).await;
 
-        world.lose(1);
+        world.isolate(1);
         // The leader has not yet noticed that it is isolated.
         for slot in 1000..1000 + DIVERGENT_BATCHES {
             first
@@ -195,7 +195,7 @@ fn a_readded_replica_is_distinct_from_its_predecessor() {
             leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
         await_convergence(&world, &[1, 2], 100).await;
-        world.empty(2).await;
+        world.replace_with_empty_replica(2).await;
         await_convergence(&world, &[1, 2], 100).await;
     });
 }
@@ -207,7 +207,7 @@ fn a_proposed_replica_lost_before_the_metadata_update_does_not_block_acks() {
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        world.lose(2);
+        world.isolate(2);
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
         until("the ISR contains only the leader", || {
             world.in_sync() == [1]
@@ -219,7 +219,7 @@ fn a_proposed_replica_lost_before_the_metadata_update_does_not_block_acks() {
             world.proposals_to_drop.get() < 2
         })
         .await;
-        world.lose(2);
+        world.isolate(2);
         leader.produce((&outcomes, 1), Acks::All, "one").unwrap();
         until("all batches are acknowledged", || outcomes.len() == 2).await;
         assert!((0..2).all(|slot| outcomes.of(slot) == Some(ErrorCode::None)));
@@ -238,9 +238,9 @@ fn nothing_is_acknowledged_below_min_isr() {
         let outcomes = Rc::<Outcomes>::default();
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
         until("the batch is acknowledged", || outcomes.of(0).is_some()).await;
-        world.lose(3);
+        world.isolate(3);
         // The follower is isolated but not yet fenced, so new appends wait for it.
-        world.lose(2);
+        world.isolate(2);
         let pending = leader.produce((&outcomes, 1), Acks::All, "one");
         if pending.is_ok() {
             until("the append completes", || outcomes.of(1).is_some()).await;
@@ -287,8 +287,8 @@ fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
         let outcomes = Rc::<Outcomes>::default();
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
         until("the batch is acknowledged", || outcomes.of(0).is_some()).await;
-        world.lose(2);
-        world.lose(3);
+        world.isolate(2);
+        world.isolate(3);
         for slot in 1..3000 {
             leader
                 .produce((&outcomes, slot), Acks::All, "some more of a value")
@@ -326,7 +326,7 @@ fn a_lagging_follower_catches_up_while_producer_load_is_sampled() {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        world.lose(2);
+        world.isolate(2);
         let (outcomes, value) = (Rc::<Outcomes>::default(), "much".repeat(25 << 10));
         for slot in 0..60 {
             leader
@@ -357,8 +357,8 @@ fn a_restarted_log_gets_the_producers_of_deleted_segments_unless_peers_may_be_ol
         let world = World::new(3, 1).await;
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        world.lose(2);
-        world.lose(3);
+        world.isolate(2);
+        world.isolate(3);
         let outcomes = Rc::<Outcomes>::default();
         for slot in 0..PRODUCERS as u64 {
             let stamp = Some(ProducerStamp {
@@ -367,7 +367,7 @@ fn a_restarted_log_gets_the_producers_of_deleted_segments_unless_peers_may_be_ol
                 base_sequence: Sequence(0),
             });
             leader
-                .produce_of((&outcomes, slot), Acks::All, (None, ""), stamp)
+                .produce_with_stamp((&outcomes, slot), Acks::All, (None, ""), stamp)
                 .unwrap();
             if slot % 500 == 499 {
                 until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
@@ -395,7 +395,7 @@ fn a_batch_that_maintenance_writes_is_acknowledged_before_maintenance_ends() {
         let world = World::new(2, 1).await;
         let (leader, outcomes) = (world.broker(1), Rc::<Outcomes>::default());
         until("broker 1 leads", || leader.partition.is_leader()).await;
-        world.lose(2);
+        world.isolate(2);
         let commit = async |slot| {
             leader.produce((&outcomes, slot), Acks::All, "v").unwrap();
             until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
@@ -420,18 +420,18 @@ fn a_rejection_from_an_earlier_leader_epoch_leaves_a_proposal_pending() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
-        world.lose(2);
+        world.isolate(2);
         let (controller, proposals) = flume::unbounded();
         world.fake_controller.replace(Some(controller));
         world.reconnect(2);
         until("the follower is proposed", || proposals.len() == 1).await;
-        world.lose(1);
+        world.isolate(1);
         world.reconnect(1);
         until("it is proposed in the new epoch", || {
             leader.context.proposals.queued() == 1
         })
         .await;
-        world.lose(2);
+        world.isolate(2);
         let outcomes = Rc::<Outcomes>::default();
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
         leader.produce((&outcomes, 1), Acks::Leader, "two").unwrap();

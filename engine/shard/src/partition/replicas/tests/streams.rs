@@ -32,7 +32,7 @@ fn only_a_follower_outside_the_isr_waits_for_the_catch_up_window() {
             })
             .await;
 
-            world.lose(2);
+            world.isolate(2);
             commit(&world).await;
             world.reconnect(2);
             until("catch-up waits", || window.waiters() == 1).await;

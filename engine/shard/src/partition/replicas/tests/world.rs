@@ -25,7 +25,7 @@ use millrace_replication::cluster::{
 use millrace_replication::partition::{Acks, ReplicaSettings};
 use millrace_replication::quorum::Index;
 use millrace_replication::{Override, Rejection};
-use millrace_runtime::{Class, Kind, Start, sleep, spawn};
+use millrace_runtime::{Class, Kind, StartOptions, sleep, spawn};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::disk::files::FileDisk;
 use millrace_storage::{Log, Storage, StorageLimits};
@@ -145,7 +145,7 @@ pub(super) struct World {
 
 /// Runs a test's body on a shard of its own.
 pub(super) fn run<F: Future<Output = ()> + 'static>(body: impl FnOnce() -> F + Send + 'static) {
-    let options = Start {
+    let options = StartOptions {
         name: "shard".to_owned(),
         core: None,
         kind: Kind::Uring,
@@ -251,7 +251,7 @@ impl World {
                 ..ReplicaSettings::default()
             },
             throttle: Arc::new(Throttle::new(None, NonZeroU32::new(2))),
-            produced: Box::new({
+            collect_producer_load: Box::new({
                 let (world, metrics) = (world.clone(), metrics.clone());
                 move || {
                     let load_samples = &world.upgrade().unwrap().load_samples;
@@ -284,7 +284,7 @@ impl World {
                 })
             }),
         });
-        context.link(Routes {
+        context.set_link(Routes {
             world: Rc::downgrade(self),
             from: id,
         });
@@ -308,9 +308,9 @@ impl World {
     }
 
     /// Replaces a broker's replica with an empty one, as after a reassignment away and back.
-    pub(super) async fn empty(&self, n: usize) {
+    pub(super) async fn replace_with_empty_replica(&self, n: usize) {
         let before = self.broker(n);
-        before.partition.end(ErrorCode::NotLeaderOrFollower);
+        before.partition.close(ErrorCode::NotLeaderOrFollower);
         let settings = before.partition.log().settings();
         let log = open_log(&self.storage("again"), TopicSettings::clone(&settings)).await;
         let after = Broker {
@@ -389,31 +389,31 @@ impl World {
     }
 
     /// Isolates a broker from all others.
-    pub(super) fn lose(&self, n: usize) {
-        let lost = self.broker(n);
+    pub(super) fn isolate(&self, n: usize) {
+        let isolated = self.broker(n);
         for other in self.brokers.borrow().iter() {
-            self.partitioned.borrow_mut().push((lost.id, other.id));
-            self.partitioned.borrow_mut().push((other.id, lost.id));
+            self.partitioned.borrow_mut().push((isolated.id, other.id));
+            self.partitioned.borrow_mut().push((other.id, isolated.id));
         }
         for ((first, other), broken) in self.streams.borrow().iter() {
-            if [first, other].contains(&&lost.id) {
+            if [first, other].contains(&&isolated.id) {
                 broken.set(true);
             }
         }
-        let (broker, epoch) = (lost.id, lost.broker_epoch);
+        let (broker, epoch) = (isolated.id, isolated.broker_epoch);
         self.apply(&Command::Fence { broker, epoch }).unwrap();
         self.publish();
     }
 
     /// Reconnects an isolated broker.
     pub(super) fn reconnect(&self, n: usize) {
-        let found = self.broker(n);
+        let isolated = self.broker(n);
         let involves_broker =
-            |pair: &(BrokerId, BrokerId)| pair.0 == found.id || pair.1 == found.id;
+            |pair: &(BrokerId, BrokerId)| pair.0 == isolated.id || pair.1 == isolated.id;
         self.partitioned
             .borrow_mut()
             .retain(|pair| !involves_broker(pair));
-        let (broker, epoch) = (found.id, found.broker_epoch);
+        let (broker, epoch) = (isolated.id, isolated.broker_epoch);
         self.apply(&Command::Unfence { broker, epoch }).unwrap();
         self.publish();
     }
@@ -696,11 +696,11 @@ impl Broker {
         acks: Acks,
         record: (Option<&str>, &str),
     ) -> Result<(), ErrorCode> {
-        self.produce_of(result, acks, record, None)
+        self.produce_with_stamp(result, acks, record, None)
     }
 
     /// Appends batch `n` of an idempotent producer.
-    pub(super) fn produce_in_order(
+    pub(super) fn produce_idempotent(
         &self,
         result: (&Rc<Outcomes>, u64),
         n: i32,
@@ -710,10 +710,10 @@ impl Broker {
             epoch: ProducerEpoch(0),
             base_sequence: Sequence(10 * n),
         };
-        self.produce_of(result, Acks::All, (None, "in order"), Some(stamp))
+        self.produce_with_stamp(result, Acks::All, (None, "in order"), Some(stamp))
     }
 
-    pub(super) fn produce_of(
+    pub(super) fn produce_with_stamp(
         &self,
         (outcomes, slot): (&Rc<Outcomes>, u64),
         acks: Acks,
@@ -746,7 +746,7 @@ impl Broker {
             growth: None,
             reception: crate::trace::Reception::default(),
             received_at: now,
-            turn: now,
+            dequeued_at: now,
             completion: Rc::clone(outcomes) as _,
             slot: LaneSlot(slot),
             acks,

@@ -50,10 +50,10 @@ use task::Uploader;
 pub(super) use verification::has_diverged;
 
 /// The number of a shard's partitions that make requests at a time.
-const TURNS: usize = 32;
+const MAX_CONCURRENT_TURNS: usize = 32;
 
 /// The number of a shard's partitions that read the age of their backlog at a time.
-const PROBES: usize = 4;
+const MAX_CONCURRENT_PROBES: usize = 4;
 
 /// The bytes that a shard downloads at a time to confirm evictions.
 const DOWNLOAD_BYTES: usize = 16 << 20;
@@ -78,7 +78,7 @@ pub(super) struct UploadState {
     unopened: unopened::UnopenedLogs,
     compactions: compaction::CompactionQueue,
     evictions: disk::EvictionRounds,
-    warned: Cell<Option<Instant>>,
+    warned_at: Cell<Option<Instant>>,
 }
 
 /// The uploads and evictions of a shard's partitions, as [`Shard::uploads`] returns them.
@@ -95,14 +95,16 @@ impl<'a> Uploads<'a> {
     /// Makes a directory raise the layout version before it stores the state of a tiered log.
     pub(in crate::shard) fn guard_layout(self, directory: &Directory) {
         let shard = Weak::clone(&self.shard.weak_self);
-        directory.storage().before_tiering(Rc::new(move |is_held| {
-            let shard = shard.upgrade();
-            Box::pin(async move {
-                let shard = shard.ok_or_else(|| io::Error::other("the shard has stopped"))?;
-                let raised = shard.directories().prepare_evictions(is_held).await;
-                raised.map_err(|rejection| io::Error::other(rejection.to_string()))
-            })
-        }));
+        directory
+            .storage()
+            .set_layout_upgrade(Rc::new(move |is_held| {
+                let shard = shard.upgrade();
+                Box::pin(async move {
+                    let shard = shard.ok_or_else(|| io::Error::other("the shard has stopped"))?;
+                    let raised = shard.directories().prepare_evictions(is_held).await;
+                    raised.map_err(|rejection| io::Error::other(rejection.to_string()))
+                })
+            }));
     }
 
     /// Starts the upload task of a partition that is or was tiered, unless it is running.
@@ -136,18 +138,18 @@ impl<'a> Uploads<'a> {
         let budget = |limit| MemoryBudget::new(limit, usize::MAX);
         self.shard.tiering.uploads.get_or_init(|| UploadState {
             memory: budget(self.shard.config().shard_memory_bytes.as_usize() / 2),
-            turns: budget(TURNS),
-            probes: budget(PROBES),
+            turns: budget(MAX_CONCURRENT_TURNS),
+            probes: budget(MAX_CONCURRENT_PROBES),
             sweeps: budget(1),
             openings: budget(1),
-            verifications: budget(TURNS),
-            restart_checks: budget(TURNS),
+            verifications: budget(MAX_CONCURRENT_TURNS),
+            restart_checks: budget(MAX_CONCURRENT_TURNS),
             downloads: budget(DOWNLOAD_BYTES),
             rollbacks: rollback::RollbackChecks::default(),
             unopened: unopened::UnopenedLogs::default(),
             compactions: compaction::CompactionQueue::default(),
             evictions: disk::EvictionRounds::default(),
-            warned: Cell::default(),
+            warned_at: Cell::default(),
         })
     }
 }
@@ -161,9 +163,9 @@ impl UploadState {
 
     /// Limits the warnings of all partitions, which fail together when the store does.
     fn is_warning_due(&self) -> bool {
-        let (now, last) = (millrace_runtime::now(), self.warned.get());
+        let (now, last) = (millrace_runtime::now(), self.warned_at.get());
         let is_due = last.is_none_or(|at| now >= at + WARNING_INTERVAL);
-        self.warned.set(if is_due { Some(now) } else { last });
+        self.warned_at.set(if is_due { Some(now) } else { last });
         is_due
     }
 }

@@ -217,7 +217,7 @@ impl Uploader {
         loop {
             let read = log.read_for_replica(builder.offsets().end, READ_BYTES, new.end);
             let runs = time_slice
-                .awaiting(read)
+                .wait_for(read)
                 .await
                 .map_err(|error| read_failure(partition, &error))?;
             if runs.is_empty() {

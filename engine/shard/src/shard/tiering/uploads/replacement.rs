@@ -4,7 +4,7 @@
 //! continue that replica's objects.
 
 use millrace_model::Offset;
-use millrace_tier::{Bucket, Head, TierError, Uploaded};
+use millrace_tier::{Bucket, Head, TierError, UploadedObject};
 
 use super::claim::Term;
 use crate::partition::PartitionLog;
@@ -12,7 +12,7 @@ use crate::partition::PartitionLog;
 /// Objects that enter the head together once they cover all of it.
 #[derive(Default)]
 pub(super) struct Replacement {
-    objects: Vec<Uploaded>,
+    objects: Vec<UploadedObject>,
     pub(super) end: Offset,
 }
 
@@ -39,7 +39,7 @@ impl Term {
         &mut self,
         bucket: &dyn Bucket,
         log: &PartitionLog,
-        object: Uploaded,
+        object: UploadedObject,
         end: Offset,
     ) -> Result<(), TierError> {
         let mut objects = match &mut self.replacement {

@@ -44,7 +44,7 @@ pub(super) struct Uploader {
     /// The earliest deletion of objects, which is in the future after a failed one.
     pub(super) next_deletion: Timestamp,
     /// Whether a retention check has found objects to expire.
-    pub(super) expires: bool,
+    pub(super) has_expired_objects: bool,
     /// The delay before the current retry, or zero if the last turn succeeded.
     pub(super) backoff: Duration,
 }
@@ -68,7 +68,7 @@ impl Uploader {
             last_upload: IMMEDIATELY,
             last_commit: IMMEDIATELY,
             next_deletion: IMMEDIATELY,
-            expires: false,
+            has_expired_objects: false,
             backoff: Duration::ZERO,
         }
     }
@@ -81,7 +81,7 @@ impl Uploader {
         while let Some(partition) = weak.upgrade().filter(|it| it.close_reason().is_none()) {
             let (changed, woken) = (partition.changed(), progress.wake.notified());
             let ended = async {
-                partition.ended().await;
+                partition.closed().await;
                 Next::Continue
             };
             let next = or(ended, Box::pin(self.step(&partition))).await;
@@ -162,7 +162,7 @@ impl Uploader {
         let now = clock::timestamp();
         if due.is_none_or(|due| due > now) && self.backoff.is_zero() {
             let wait = due.map(|due| Duration::from_millis(due.0.abs_diff(now.0)).min(MAX_SLEEP));
-            let recheck = rejects.then(|| self.max_backoff());
+            let recheck = rejects.then(|| self.check_pause());
             return Next::Wait(wait.into_iter().chain(recheck).min());
         }
         let result = self.guarded_turn(partition, epoch).await;
@@ -180,7 +180,7 @@ impl Uploader {
         epoch: LeaderEpoch,
     ) -> Result<(), BacklogCause> {
         let (shard, progress) = (Rc::clone(&self.shard), Rc::clone(&self.progress));
-        let pause = self.max_backoff();
+        let pause = self.check_pause();
         let guard = async {
             while partition.close_reason().is_none() {
                 sleep(pause).await;
@@ -207,12 +207,12 @@ impl Uploader {
         self.last_commit = self.last_commit.min(now);
         self.next_deletion = self.next_deletion.min(after(now, self.deletion_backoff()));
         if self.progress.checks_retention.take() {
-            self.expires = policy::expiry_due(log).is_some_and(|due| due < now);
+            self.has_expired_objects = policy::expiry_due(log).is_some_and(|due| due < now);
         }
         // A hold outlasts a restart or a change of leader, and ends with a successful turn.
         let is_held = partition.tier().holds_evictions() && log.settings().tiers();
         let needs_repair = self.progress.repair.get().is_some();
-        if is_held || needs_repair || self.expires || self.is_head_outdated(partition) {
+        if is_held || needs_repair || self.has_expired_objects || self.is_head_outdated(partition) {
             return Some(IMMEDIATELY);
         }
         let grace = self.shard.tiering().settings().trash_grace;
@@ -244,7 +244,7 @@ impl Uploader {
             self.term = None;
         }
         self.shard.uploads().state().warn(partition, &cause);
-        let pause = self.max_backoff();
+        let pause = self.check_pause();
         self.backoff = (self.backoff * 2).clamp(pause / 4, pause * MAX_BACKOFF_FACTOR);
         let percent = 50 + (random() % 50) as u32;
         Next::Retry(self.backoff * percent / 100)
@@ -252,17 +252,17 @@ impl Uploader {
 
     /// Returns the delay after a failed deletion.
     pub(super) fn deletion_backoff(&self) -> Duration {
-        self.max_backoff() * MAX_BACKOFF_FACTOR / 2
+        self.check_pause() * MAX_BACKOFF_FACTOR / 2
     }
 
     fn check_delay(&self) -> Duration {
         match clock::timestamp() < after(self.last_upload, CHECK_DELAY) {
-            true => self.max_backoff().min(BUSY_CHECK_DELAY),
-            false => self.max_backoff(),
+            true => self.check_pause().min(BUSY_CHECK_DELAY),
+            false => self.check_pause(),
         }
     }
 
-    fn max_backoff(&self) -> Duration {
+    fn check_pause(&self) -> Duration {
         self.shard
             .tiering()
             .settings()

@@ -71,11 +71,11 @@ impl Uploader {
     ) -> Result<(), BacklogCause> {
         close_gap(partition, &term.writer).await?;
         // Expiry, uploads and deletions fail independently, and none of them blocks the commit.
-        let expired = match self.expires {
+        let expired = match self.has_expired_objects {
             true => expire(partition, bucket, &term.writer).await,
             false => Ok(()),
         };
-        self.expires = expired.is_err();
+        self.has_expired_objects = expired.is_err();
         term.writer.trim(bucket, partition.log_start()).await?;
         if !self.backoff.is_zero() || partition.tier().holds_evictions() {
             // The head is small, so it tests the store before the log is read again. A hold ends

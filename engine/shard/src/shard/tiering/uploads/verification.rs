@@ -53,7 +53,7 @@ impl Uploads<'_> {
             .founding_id()
             .into_iter()
             .chain(cluster.former_founding_ids());
-        !head.is_purged && founding_ids.any(|it| it.to_bytes() == head.owner.founding)
+        !head.is_purged && founding_ids.any(|it| it.to_bytes() == head.owner.founding_id)
     }
 
     /// Returns the first of a log's `offsets` that has no intact copy in the store, and the reason.
@@ -139,7 +139,7 @@ async fn run(
     let (mut backoff, mut suspect_offset) = (MIN_BACKOFF, None);
     while let Some(partition) = partition.upgrade().filter(|it| needs_verification(it)) {
         let ended = async {
-            partition.ended().await;
+            partition.closed().await;
             Ok(())
         };
         let attempt = async {

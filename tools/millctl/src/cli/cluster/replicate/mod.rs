@@ -198,11 +198,11 @@ async fn wait(
     report: &mut Report,
 ) -> Result<(), Failure> {
     let started_at = Instant::now();
-    let mut reported = started_at;
+    let mut reported_at = started_at;
     loop {
-        let reading = Instant::now();
+        let read_started_at = Instant::now();
         let layout = read_layout(client).await?;
-        let pause = POLL_INTERVAL.max(reading.elapsed() * PAUSE_PER_READ);
+        let pause = POLL_INTERVAL.max(read_started_at.elapsed() * PAUSE_PER_READ);
         report.pending = goal.pending(&layout.topics);
         if report.pending == 0 || limit.is_some_and(|limit| started_at.elapsed() >= limit) {
             return Ok(());
@@ -210,8 +210,8 @@ async fn wait(
         let corrections = plan_for(goal, &layout)?;
         start(client, &corrections).await?;
         report.reassignments.extend(corrections);
-        if reported.elapsed() >= PROGRESS_INTERVAL {
-            reported = Instant::now();
+        if reported_at.elapsed() >= PROGRESS_INTERVAL {
+            reported_at = Instant::now();
             note(&format!("partitions left to copy: {}", report.pending));
         }
         tokio::time::sleep(pause).await;

@@ -10,7 +10,7 @@ use millrace_model::{
     ProducerStamp, Sequence, Timestamp, TimestampType, TopicId, TopicSettings, TransactionMarker,
     TransactionResult, Transactions,
 };
-use millrace_runtime::{Kind, Start};
+use millrace_runtime::{Kind, StartOptions};
 use millrace_storage::TombstoneRules;
 use millrace_tier::memory::{Faults, MemoryBucket};
 use millrace_tier::{
@@ -119,7 +119,7 @@ impl Source {
             LOG.checksum_seed(),
             &limits,
             APPENDED,
-            Transactions::Served,
+            Transactions::Accepted,
         );
         let frame = frame.unwrap().assign(base, LeaderEpoch(0), APPENDED);
         self.frames.insert(base, frame.bytes().to_vec());
@@ -264,7 +264,7 @@ impl World {
 
 /// As in Kafka's consumer, an aborted transaction hides its producer's batches until an abort marker.
 fn consume(mut frames: &[u8], mut aborted: Vec<AbortedRange>) -> Vec<Write> {
-    let (mut read, mut is_aborted, mut scratch) = (Vec::new(), false, Decompressor::new());
+    let (mut read, mut is_aborted, mut decompressor) = (Vec::new(), false, Decompressor::new());
     while !frames.is_empty() {
         let frame = Frame::check_stored(frames, LOG.checksum_seed()).unwrap();
         frames = &frames[frame.len()..];
@@ -275,7 +275,7 @@ fn consume(mut frames: &[u8], mut aborted: Vec<AbortedRange>) -> Vec<Write> {
         let batch = frame.batch();
         let attributes = batch.header().attributes;
         for record in batch
-            .records(&mut scratch, 1 << 20)
+            .records(&mut decompressor, 1 << 20)
             .unwrap()
             .map(Result::unwrap)
         {
@@ -323,7 +323,7 @@ async fn claim(bucket: &MemoryBucket, nonce: u64) -> Result<Writer, TierError> {
 }
 
 fn run<F: Future<Output = ()> + 'static>(body: impl FnOnce() -> F + Send + 'static) {
-    let start_options = Start {
+    let start_options = StartOptions {
         name: "shard".to_owned(),
         core: None,
         kind: Kind::Uring,

@@ -55,7 +55,7 @@ pub(super) struct ClientContext {
 }
 
 impl ClientContext {
-    /// Returns the same setting for another topic, with new checkers.
+    /// Returns the same context for another topic, with new checkers.
     pub(super) fn for_topic(&self, topic: &'static str) -> Self {
         Self {
             topic,

@@ -24,7 +24,7 @@ pub(crate) struct ShardRuntime {
     operations: RefCell<Operations>,
     timers: RefCell<Timers>,
     /// Tasks that wait until all others have run. `turn` counts the completed turns.
-    turns: RefCell<Vec<Waker>>,
+    turn_waiters: RefCell<Vec<Waker>>,
     turn: Cell<u64>,
     /// A reusable buffer of wakers, empty outside of `wake`.
     woken: RefCell<Vec<Waker>>,
@@ -57,7 +57,7 @@ impl Current {
 
 impl Drop for Current {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.shut_down();
     }
 }
 
@@ -135,7 +135,7 @@ impl ShardRuntime {
             blocking: Pool::new(BLOCKING_THREADS),
             operations: RefCell::default(),
             timers: RefCell::default(),
-            turns: RefCell::default(),
+            turn_waiters: RefCell::default(),
             turn: Cell::default(),
             woken: RefCell::default(),
             awake_until: Cell::default(),
@@ -264,13 +264,13 @@ impl ShardRuntime {
 
     /// Wakes `waker` when the current turn ends.
     pub(crate) fn await_turn(&self, waker: Waker) {
-        self.turns.borrow_mut().push(waker);
+        self.turn_waiters.borrow_mut().push(waker);
         self.unpark();
     }
 
     /// Returns whether any task waits for the end of a turn.
     pub(crate) fn is_turn_awaited(&self) -> bool {
-        !self.turns.borrow().is_empty()
+        !self.turn_waiters.borrow().is_empty()
     }
 
     /// Keeps the runtime from sleeping until at least `until`.
@@ -284,23 +284,23 @@ impl ShardRuntime {
         self.awake_until.get().filter(|until| now < *until)
     }
 
-    /// Wakes the tasks that wait for the operations in `done`, for expired timers and, if
+    /// Wakes the tasks that wait for the operations in `completed`, for expired timers and, if
     /// `is_turn_over`, for the end of the turn. Returns whether any task was woken.
     pub(crate) fn wake(
         &self,
         now: Instant,
         is_turn_over: bool,
-        done: impl IntoIterator<Item = (usize, i32)>,
+        completed: impl IntoIterator<Item = (usize, i32)>,
     ) -> bool {
         let mut woken = self.woken.take();
-        for (key, result) in done {
-            let done = self.operations().complete(key, result);
-            woken.extend(done.waker);
+        for (key, result) in completed {
+            let completed = self.operations().complete(key, result);
+            woken.extend(completed.waker);
         }
         self.timers().take_due(now, &mut woken);
         if is_turn_over {
             self.turn.set(self.turn.get() + 1);
-            woken.append(&mut self.turns.borrow_mut());
+            woken.append(&mut self.turn_waiters.borrow_mut());
         }
         let has_woken = !woken.is_empty();
         woken.drain(..).for_each(Waker::wake);
@@ -310,22 +310,22 @@ impl ShardRuntime {
 
     /// Shuts down the runtime after waiting for operations that still hold buffers. The remaining
     /// wakers are leaked, because their tasks may already be gone.
-    fn end(&self) {
+    fn shut_down(&self) {
         match &self.backend {
-            Backend::Uring(ring) => ring.end(&self.operations),
-            Backend::Portable(epoll) => epoll.end(self),
+            Backend::Uring(ring) => ring.shut_down(&self.operations),
+            Backend::Portable(epoll) => epoll.shut_down(self),
             // The tasks are gone, and a simulated shard has no operations.
             #[cfg(feature = "simulated")]
             Backend::Simulated(_) => return,
         }
         std::mem::forget(self.operations.take());
         std::mem::forget(self.timers.take());
-        std::mem::forget(self.turns.take());
+        std::mem::forget(self.turn_waiters.take());
     }
 }
 
 impl std::fmt::Debug for ShardRuntime {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Home").finish_non_exhaustive()
+        f.debug_struct("ShardRuntime").finish_non_exhaustive()
     }
 }
