@@ -80,12 +80,12 @@ pub enum BenchError {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// A report could not be read.
-    #[error("{file}: {why}")]
+    #[error("{file}: {reason}")]
     Report {
         /// The path of the report.
         file: String,
         /// The reason.
-        why: String,
+        reason: String,
     },
     /// A signal ended the run before there was anything to report.
     #[error("interrupted")]

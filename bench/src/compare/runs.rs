@@ -64,7 +64,7 @@ fn read_one(name: &str) -> Result<Runs, BenchError> {
     };
     let invalid = |reason| BenchError::Report {
         file: path.to_owned(),
-        why: reason,
+        reason,
     };
     let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
     let mut runs = Runs::parse(&millrace_model::text::to_utf8(bytes)).map_err(invalid)?;

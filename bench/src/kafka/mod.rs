@@ -48,14 +48,14 @@ pub enum KafkaError {
     #[error("the broker supports no version of {name} that this client knows", name = .0.name())]
     Unsupported(ApiKey),
     /// The broker returned an error code.
-    #[error("{name}: {code}{}", why.as_ref().map_or(String::new(), |why| format!(" ({why})")), name = api.name())]
+    #[error("{name}: {code}{}", message.as_ref().map_or(String::new(), |message| format!(" ({message})")), name = api.name())]
     Rejected {
         /// The request's API.
         api: ApiKey,
         /// The error code.
         code: ErrorCode,
         /// The broker's error message.
-        why: Option<String>,
+        message: Option<String>,
     },
     /// A request could not be encoded.
     #[error(transparent)]
@@ -125,14 +125,10 @@ pub(crate) fn address(host: &str, port: i32) -> String {
 pub(crate) fn check_error_code(
     api: ApiKey,
     code: i16,
-    reason: Option<String>,
+    message: Option<String>,
 ) -> Result<(), KafkaError> {
     match ErrorCode::from_i16(code) {
         ErrorCode::None => Ok(()),
-        code => Err(KafkaError::Rejected {
-            api,
-            code,
-            why: reason,
-        }),
+        code => Err(KafkaError::Rejected { api, code, message }),
     }
 }

@@ -20,7 +20,7 @@ const SIMULATED_CHUNK_LEN: usize = 256 << 10;
 /// The error for a stream that has already ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the stream has ended")]
-pub struct StreamEnded;
+pub struct ClosedStream;
 
 /// One end of a connection.
 #[derive(Clone, Debug)]
@@ -261,9 +261,9 @@ impl SendStream {
     ///
     /// # Errors
     /// The stream has already ended.
-    pub fn set_priority(&self, priority: i32) -> Result<(), StreamEnded> {
+    pub fn set_priority(&self, priority: i32) -> Result<(), ClosedStream> {
         match self {
-            Self::Quic(quic) => quic.set_priority(priority).map_err(|_| StreamEnded),
+            Self::Quic(quic) => quic.set_priority(priority).map_err(|_| ClosedStream),
             Self::Simulated(_) => Ok(()),
         }
     }
@@ -272,10 +272,10 @@ impl SendStream {
     ///
     /// # Errors
     /// The stream has already ended.
-    pub fn finish(&mut self) -> Result<(), StreamEnded> {
+    pub fn finish(&mut self) -> Result<(), ClosedStream> {
         match self {
-            Self::Quic(quic) => quic.finish().map_err(|_| StreamEnded),
-            Self::Simulated(simulated) => simulated.finish().then_some(()).ok_or(StreamEnded),
+            Self::Quic(quic) => quic.finish().map_err(|_| ClosedStream),
+            Self::Simulated(simulated) => simulated.finish().then_some(()).ok_or(ClosedStream),
         }
     }
 
@@ -283,12 +283,12 @@ impl SendStream {
     ///
     /// # Errors
     /// The stream has already ended.
-    pub fn reset(&mut self, code: VarInt) -> Result<(), StreamEnded> {
+    pub fn reset(&mut self, code: VarInt) -> Result<(), ClosedStream> {
         match self {
-            Self::Quic(quic) => quic.reset(code).map_err(|_| StreamEnded),
+            Self::Quic(quic) => quic.reset(code).map_err(|_| ClosedStream),
             Self::Simulated(simulated) => {
                 let was_open = simulated.reset(code.into_inner());
-                was_open.then_some(()).ok_or(StreamEnded)
+                was_open.then_some(()).ok_or(ClosedStream)
             }
         }
     }
@@ -353,9 +353,9 @@ impl RecvStream {
     ///
     /// # Errors
     /// The stream has already ended.
-    pub fn stop(&mut self, code: VarInt) -> Result<(), StreamEnded> {
+    pub fn stop(&mut self, code: VarInt) -> Result<(), ClosedStream> {
         match self {
-            Self::Quic(quic) => quic.stop(code).map_err(|_| StreamEnded),
+            Self::Quic(quic) => quic.stop(code).map_err(|_| ClosedStream),
             Self::Simulated(simulated) => {
                 simulated.stop(code.into_inner());
                 Ok(())

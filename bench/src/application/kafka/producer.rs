@@ -335,7 +335,7 @@ impl Producer {
                     return Err(KafkaError::Rejected {
                         api: ApiKey::Produce,
                         code,
-                        why: result.error_message,
+                        message: result.error_message,
                     });
                 }
             }

@@ -37,7 +37,7 @@ fn scrape() -> String {
     shard.count_rejected_append(ErrorCode::CorruptMessage);
     shard.kafka_request("Produce", Duration::ZERO);
     shard.login("PLAIN", true);
-    shard.rejected_operation("topic");
+    shard.denied_operation("topic");
     let mut snapshots = [shard.snapshot()];
     snapshots[0].topics = vec![("t".into(), Default::default())];
     let groups = GroupsReport {

@@ -37,7 +37,7 @@ const MAX_TRACKED: usize = 1_000;
 pub struct Audit {
     metrics: ShardMetrics,
     audit_file: Arc<AuditFile>,
-    denials: RefCell<RepeatedDenials>,
+    rejections: RefCell<RepeatedRejections>,
 }
 
 /// A login attempt.
@@ -72,7 +72,7 @@ impl Audit {
         Self {
             metrics,
             audit_file,
-            denials: RefCell::default(),
+            rejections: RefCell::default(),
         }
     }
 
@@ -106,7 +106,7 @@ impl Audit {
             truncate(attempt.user.unwrap_or_default()),
             attempt.address.to_canonical(),
         );
-        if let Some(times) = self.count_denial(format!("{address} {user}")) {
+        if let Some(times) = self.count_rejection(format!("{address} {user}")) {
             millrace_log::info!(?user, %address, %reason, times, "login refused");
         }
         self.record_attempt(attempt, Some(reason));
@@ -143,10 +143,10 @@ impl Audit {
         reason: &str,
         rule: impl FnOnce() -> String,
     ) {
-        self.metrics.rejected_operation(denied.resource);
+        self.metrics.denied_operation(denied.resource);
         let cause = truncate(reason);
         let from = origin.address;
-        if let Some(times) = self.count_denial(format!("{from:?} {cause}")) {
+        if let Some(times) = self.count_rejection(format!("{from:?} {cause}")) {
             millrace_log::info!(why = %cause, %by, times, "operation refused");
         }
         if self.audit_file.is_enabled() {
@@ -173,9 +173,9 @@ impl Audit {
         self.audit_file.record_change(origin, kind, what);
     }
 
-    fn count_denial(&self, key: String) -> Option<u64> {
+    fn count_rejection(&self, key: String) -> Option<u64> {
         let now = millrace_runtime::now();
-        self.denials.borrow_mut().count_occurrence(key, now)
+        self.rejections.borrow_mut().count_occurrence(key, now)
     }
 }
 
@@ -211,9 +211,9 @@ impl Default for Audit {
 
 /// For each rejection, the time it was last logged and the number of occurrences since.
 #[derive(Debug, Default)]
-struct RepeatedDenials(HashMap<String, (Instant, u64)>);
+struct RepeatedRejections(HashMap<String, (Instant, u64)>);
 
-impl RepeatedDenials {
+impl RepeatedRejections {
     /// Counts an occurrence. If a log line is due, returns the number of occurrences since the last
     /// one.
     fn count_occurrence(&mut self, key: String, now: Instant) -> Option<u64> {
@@ -245,10 +245,10 @@ mod tests {
 
     #[test]
     fn repeated_events_are_logged_once_a_minute_with_a_count() {
-        let (mut denials, started_at) = (RepeatedDenials::default(), Instant::now());
+        let (mut rejections, started_at) = (RepeatedRejections::default(), Instant::now());
         let mut count = |key: &str, seconds| {
             let now = started_at + Duration::from_secs(seconds);
-            denials.count_occurrence(key.to_owned(), now)
+            rejections.count_occurrence(key.to_owned(), now)
         };
         assert_eq!(count("a", 0), Some(1));
         assert_eq!(count("a", 1), None);

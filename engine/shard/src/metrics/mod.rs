@@ -78,7 +78,7 @@ struct Inner {
     gauges: [Cell<u64>; Gauge::COUNT],
     rejections: RefCell<Vec<(ErrorCode, u64)>>,
     logins: RefCell<Vec<((&'static str, bool), u64)>>,
-    rejected_operations: RefCell<Vec<(&'static str, u64)>>,
+    denied_operations: RefCell<Vec<(&'static str, u64)>>,
     stages: StageRecorder,
     topics: TopicTotals,
     slow: SlowBatches,
@@ -94,7 +94,7 @@ impl ShardMetrics {
             gauges: std::array::from_fn(|_| Cell::new(0)),
             rejections: RefCell::default(),
             logins: RefCell::default(),
-            rejected_operations: RefCell::default(),
+            denied_operations: RefCell::default(),
             stages: StageRecorder::new(),
             topics: TopicTotals::default(),
             slow: SlowBatches::default(),
@@ -167,8 +167,8 @@ impl ShardMetrics {
     }
 
     /// Counts a denied operation by resource type.
-    pub fn rejected_operation(&self, resource: &'static str) {
-        increment(&self.inner.rejected_operations, resource);
+    pub fn denied_operation(&self, resource: &'static str) {
+        increment(&self.inner.denied_operations, resource);
     }
 
     /// Records the time that a topic's batch spent in a stage, in nanoseconds.
@@ -249,7 +249,7 @@ impl ShardMetrics {
                 errors.insert(format!("failed {mechanism} logins"), *count);
             }
         }
-        for (resource, count) in self.inner.rejected_operations.borrow().iter() {
+        for (resource, count) in self.inner.denied_operations.borrow().iter() {
             errors.insert(format!("denied {resource} operations"), *count);
         }
         errors
@@ -281,7 +281,7 @@ impl ShardMetrics {
             rejections: self.inner.rejections.borrow().clone(),
             kafka_requests: self.inner.stages.requests(),
             logins: self.inner.logins.borrow().clone(),
-            rejected_operations: self.inner.rejected_operations.borrow().clone(),
+            denied_operations: self.inner.denied_operations.borrow().clone(),
             stages: self.inner.stages.all(),
             topics: Vec::new(),
             pauses: PauseTotals::default(),
@@ -307,7 +307,7 @@ pub struct ShardSnapshot {
     rejections: Vec<(ErrorCode, u64)>,
     kafka_requests: Vec<(&'static str, Latency)>,
     logins: Vec<((&'static str, bool), u64)>,
-    rejected_operations: Vec<(&'static str, u64)>,
+    denied_operations: Vec<(&'static str, u64)>,
     stages: [Latency; Stage::COUNT],
     /// The traffic by topic name. It is filled in by the shard, which knows the names.
     pub topics: Vec<(Arc<str>, Traffic)>,
@@ -354,8 +354,8 @@ impl ShardSnapshot {
 
     /// Returns the denied operations by resource type.
     #[must_use]
-    pub fn rejected_operations(&self) -> &[(&'static str, u64)] {
-        &self.rejected_operations
+    pub fn denied_operations(&self) -> &[(&'static str, u64)] {
+        &self.denied_operations
     }
 
     /// Returns the latencies of a stage.

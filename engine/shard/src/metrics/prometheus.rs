@@ -150,7 +150,7 @@ fn logins(page: &mut Page, shards: &[ShardSnapshot]) {
     let help = "Operations denied by authorization, by resource type.";
     let mut family = page.family("refused_operations", Kind::Counter, Unit::Count, help);
     for shard in shards {
-        for (resource, count) in shard.rejected_operations() {
+        for (resource, count) in shard.denied_operations() {
             let labels = format_args!("shard=\"{}\",resource=\"{resource}\"", shard.shard());
             family.sample(labels, count);
         }

@@ -93,13 +93,13 @@ impl Partition {
 
     /// Checks whether a log of a delaying topic accepts a produced batch.
     #[cold]
-    pub(super) fn admit_delayed(&self, sent: BatchInput<'_>) -> Result<(), Rejection> {
+    pub(super) fn admit_delayed(&self, batch: BatchInput<'_>) -> Result<(), Rejection> {
         if self.id.companion_kind().is_none() {
             let reason = "records of a topic with delayed delivery must go to its waiting log";
             return Err(self.rejection(ErrorCode::InvalidRequest, reason));
         }
         // A marker is always accepted, because its transaction may be what holds the backlog.
-        if !matches!(sent, BatchInput::Marker(..)) && self.is_backlog_full() {
+        if !matches!(batch, BatchInput::Marker(..)) && self.is_backlog_full() {
             let reason = "the waiting records have reached delivery.delay.max.bytes";
             return Err(self.rejection(ErrorCode::KafkaStorageError, reason));
         }
@@ -154,21 +154,17 @@ pub(super) fn check_delays(batch: &Unpacked<'_>, max_ms: u64) -> Result<(), Batc
         if let Err(error) = Delay::from_headers(&record).and_then(|delay| delay.check(now, max_ms))
             && records.len() < MAX_LISTED_RECORDS
         {
-            let what = error.to_string();
-            records.push(RecordFault {
-                index,
-                reason: what,
-            });
+            let reason = error.to_string();
+            records.push(RecordFault { index, reason });
         }
     }
-    let Some(RecordFault {
-        index,
-        reason: what,
-    }) = records.first()
-    else {
+    let Some(RecordFault { index, reason }) = records.first() else {
         return Ok(());
     };
-    let rejection = Rejection::new(ErrorCode::InvalidRecord, format!("record {index}: {what}"));
+    let rejection = Rejection::new(
+        ErrorCode::InvalidRecord,
+        format!("record {index}: {reason}"),
+    );
     Err(BatchRejection { rejection, records })
 }
 
