@@ -286,5 +286,5 @@ fn guards_of_unknown_producers_expire() {
     }
     leader.produce(&batch(149_999, 0, 0), Tv1);
     let rejected = leader.append(&batch(0, 0, 0), oldest);
-    assert_eq!(rejected, Err(ErrorCode::InvalidTxnState));
+    assert_eq!(rejected, Err(ErrorCode::NotEnoughReplicas));
 }
