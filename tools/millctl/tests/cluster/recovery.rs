@@ -11,7 +11,7 @@ use millrace_testkit::client;
 use millrace_testkit::poll::eventually;
 use serde_json::Value;
 
-use super::rig::Cluster;
+use super::rig::{Cluster, wait_for_upload};
 
 const RECORDS: usize = 6;
 
@@ -83,13 +83,7 @@ fn a_recovered_cluster_takes_its_object_store_over() {
     let create = "topic create orders --partitions 1 --replication-factor 3 --config remote.storage.enable=true";
     let upload = |cluster: &Cluster, marker: &str| {
         eventually("a write", || cluster.run(2, "produce orders", marker).ok());
-        eventually("the upload", || {
-            let found = Command::new("grep")
-                .args(["-rq", marker])
-                .arg(store.path())
-                .status();
-            found.unwrap().success()
-        });
+        wait_for_upload(store.path(), marker);
     };
     cluster.run(1, create, "").unwrap();
     upload(&cluster, "before-recovery");

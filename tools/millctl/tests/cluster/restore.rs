@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use millrace_testkit::poll::eventually;
 use serde_json::Value;
 
-use super::rig::Cluster;
+use super::rig::{Cluster, wait_for_upload};
 use crate::support::TestBroker;
 
 fn parse(text: &str) -> Value {
@@ -213,11 +213,7 @@ fn a_topic_is_restored_while_a_broker_is_silent() {
             format!("record-{partition}"),
         );
         eventually("a write", || cluster.run(1, &produce, &marker).ok());
-        eventually("the upload", || {
-            let mut grep = std::process::Command::new("grep");
-            let found = grep.args(["-rq", &marker]).arg(store.path()).status();
-            found.unwrap().success()
-        });
+        wait_for_upload(store.path(), &marker);
     }
     cluster.run(1, "topic delete t", "").unwrap();
     let described = parse(&cluster.run(1, "cluster describe", "").unwrap());

@@ -48,6 +48,15 @@ fn millctl(args: &[&str], dir: &Path) -> Command {
     command
 }
 
+/// Waits until an object in a directory store contains `text`. A staged file is not an object yet.
+pub(crate) fn wait_for_upload(store: &Path, text: &str) {
+    eventually("the upload", || {
+        let mut grep = Command::new("grep");
+        grep.args(["-rq", "--exclude-dir=.staging", text]);
+        grep.arg(store).status().unwrap().success()
+    });
+}
+
 impl Cluster {
     /// Runs `millctl --json` against a broker, and returns its output or its error.
     pub(crate) fn run(
