@@ -13,12 +13,12 @@ use millrace_model::{
 use millrace_replication::cluster::{
     Acl, AclFilter, AlterPartition, Cluster, ClusterRequest, ClusterSnapshotError, Command,
     CommandResult, ConfigChange, ConfigOwner, CredentialChange, DelegationToken, DeletionStage,
-    ElectionKind, Endpoint, EntityName, FeatureRange, FoundingClaim, FoundingId, Heartbeat,
-    InSyncMember, Introduction, LeaderRecovery, MetadataChange, MetadataSummary, NamedOwner,
-    NewTopic, Operation, Partition, PartitionOutcome, PatternFilter, PatternType, PeerAddress,
-    PeerRequest, PeerResponse, Permission, QUEUES, QuotaAmount, QuotaChange, QuotaEntity,
-    Registration, RemoteChange, Resignation, ResourceType, ScramCredential, ScramMechanism,
-    TIERED_STORAGE, TokenChange, VoterChange,
+    DiscoveryResponse, ElectionKind, Endpoint, EntityName, FeatureRange, FoundingClaim, FoundingId,
+    Heartbeat, InSyncMember, LeaderRecovery, MetadataChange, MetadataSummary, NamedOwner, NewTopic,
+    Operation, Partition, PartitionOutcome, PatternFilter, PatternType, PeerAddress, PeerRequest,
+    PeerResponse, Permission, QUEUES, QuotaAmount, QuotaChange, QuotaEntity, Registration,
+    RemoteChange, Resignation, ResourceType, ScramCredential, ScramMechanism, TIERED_STORAGE,
+    TokenChange, VoterChange,
 };
 use millrace_replication::quorum::{
     AppendOutcome, Body, Effect, Entry, HardState, Index, Input, MemberReport, Membership, Message,
@@ -511,7 +511,7 @@ fn peer_messages() -> Vec<(&'static str, Vec<u8>)> {
             silent_ms: 12,
         }],
     };
-    let introduction = Introduction {
+    let discovery = DiscoveryResponse {
         leader: Some(BrokerId(2)),
         brokers: vec![PeerAddress {
             broker: BrokerId(2),
@@ -531,7 +531,7 @@ fn peer_messages() -> Vec<(&'static str, Vec<u8>)> {
             change(MetadataChange::Voters(VoterChange::Add(BrokerId(3))), false),
         ),
         ("heartbeat", PeerRequest::Heartbeat(heartbeat).to_bytes()),
-        ("introduce", PeerRequest::Introduce.to_bytes()),
+        ("introduce", PeerRequest::Discovery.to_bytes()),
         ("done", encode(Ok(CommandResult::Done))),
         (
             "registered",
@@ -552,7 +552,7 @@ fn peer_messages() -> Vec<(&'static str, Vec<u8>)> {
         ("status-answer", PeerResponse::Status(report).to_bytes()),
         (
             "introduction",
-            PeerResponse::Introduction(introduction).to_bytes(),
+            PeerResponse::Discovery(discovery).to_bytes(),
         ),
         ("compare", PeerRequest::Compare(summary).to_bytes()),
         ("compared", PeerResponse::Summary(summary).to_bytes()),

@@ -19,7 +19,7 @@ pub(crate) const START_MAGIC: u32 = u32::from_le_bytes(*b"MRS1");
 const TIERED_MAGIC: u32 = u32::from_le_bytes(*b"MRS2");
 
 /// First bytes of each copy while eviction is suspended: `MRS3`. Such a copy has one more field.
-const HELD_MAGIC: u32 = u32::from_le_bytes(*b"MRS3");
+const SUSPENDED_MAGIC: u32 = u32::from_le_bytes(*b"MRS3");
 
 /// The encoding of an absent offset.
 const NO_OFFSET: u64 = u64::MAX;
@@ -57,8 +57,8 @@ pub(crate) struct StoredTier {
     /// See [`crate::Log::precompacted_end`].
     pub(crate) precompacted_end: Offset,
     pub(crate) head: TierState,
-    /// See [`crate::Log::hold_evictions`].
-    pub(crate) is_held: bool,
+    /// See [`crate::Log::set_eviction_suspended`].
+    pub(crate) is_suspended: bool,
 }
 
 impl StoredTier {
@@ -69,7 +69,7 @@ impl StoredTier {
             evicted_to,
             precompacted_end,
             head: TierState::decode(head.ok_or(DecodeError::Truncated)?),
-            is_held: decoder.remaining() > 0 && decoder.u64()? != 0,
+            is_suspended: decoder.remaining() > 0 && decoder.u64()? != 0,
         })
     }
 }
@@ -128,7 +128,7 @@ impl StartFile {
             out.extend(tier.evicted_to.0.to_le_bytes());
             out.extend(tier.precompacted_end.0.to_le_bytes());
             out.extend(tier.head.encode());
-            if tier.is_held {
+            if tier.is_suspended {
                 out.extend(1_u64.to_le_bytes());
             }
         }
@@ -141,7 +141,7 @@ impl StartFile {
     const fn magic(&self) -> u32 {
         match self.tier {
             None => START_MAGIC,
-            Some(tier) if tier.is_held => HELD_MAGIC,
+            Some(tier) if tier.is_suspended => SUSPENDED_MAGIC,
             Some(_) => TIERED_MAGIC,
         }
     }
@@ -163,7 +163,7 @@ impl StartFile {
             .filter(|b| b.len() >= FIXED_LEN)
             .ok_or(DecodeError::Truncated)?;
         let magic = Decoder::new(copy).u32()?;
-        let is_tiered = matches!(magic, TIERED_MAGIC | HELD_MAGIC);
+        let is_tiered = matches!(magic, TIERED_MAGIC | SUSPENDED_MAGIC);
         check_seal(copy, if is_tiered { magic } else { START_MAGIC }, seed)?;
         let mut decoder = Decoder::new(&copy[12..]);
         let generation = decoder.u32()?;
@@ -282,11 +282,11 @@ mod tests {
 
     #[test]
     fn a_corrupt_version_is_not_read_as_another_version() {
-        let tier = |is_held| StoredTier {
+        let tier = |is_suspended| StoredTier {
             evicted_to: Offset(9),
             precompacted_end: Offset::ZERO,
             head: TierState::default(),
-            is_held,
+            is_suspended,
         };
         for (tier, magic) in [
             (None, b"MRS1"),

@@ -275,8 +275,8 @@ fn open_stored(name: &str) -> TestLog {
 
 #[test]
 fn stored_directories_with_evicted_records_open() {
-    assert!(!open_stored("tiered").holds_evictions());
-    assert!(open_stored("held").holds_evictions());
+    assert!(!open_stored("tiered").is_eviction_suspended());
+    assert!(open_stored("held").is_eviction_suspended());
 }
 
 #[test]
@@ -285,22 +285,22 @@ fn a_hold_is_stored_only_after_its_layout_upgrade_and_never_prevents_deletion() 
         let (mut machine, log) = filled(eager());
         machine
             .storage
-            .set_layout_upgrade(std::rc::Rc::new(move |is_held| {
-                Box::pin(std::future::ready(match is_held && !can_upgrade {
+            .set_layout_upgrade(std::rc::Rc::new(move |is_suspended| {
+                Box::pin(std::future::ready(match is_suspended && !can_upgrade {
                     true => Err(std::io::Error::other("the disk is full")),
                     false => Ok(()),
                 }))
             }));
         commit(&machine, &log, head(300));
-        log.hold_evictions(true);
+        log.set_eviction_suspended(true);
         machine.run(async move {
-            assert_eq!(log.persist_eviction_hold().await.is_ok(), can_upgrade);
+            assert_eq!(log.persist_eviction_suspension().await.is_ok(), can_upgrade);
             log.set_log_start(Offset(600)).await.unwrap();
-            assert!(log.holds_evictions());
+            assert!(log.is_eviction_suspended());
         });
         let (log, _) = machine.restart();
         assert_eq!(
-            (log.log_start(), log.holds_evictions()),
+            (log.log_start(), log.is_eviction_suspended()),
             (Offset(600), can_upgrade)
         );
     }

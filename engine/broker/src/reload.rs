@@ -53,7 +53,7 @@ impl Reloader {
             return;
         }
         if let Err(shortfall) = next.fit(&self.resources)
-            && let MemoryLimit::Group(_) = shortfall.limit
+            && let MemoryLimit::Cgroup(_) = shortfall.limit
         {
             tracing::error!(%shortfall, "SIGHUP: the configuration cannot be used; nothing was changed");
             return;

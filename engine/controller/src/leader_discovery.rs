@@ -22,7 +22,7 @@ use std::time::Duration;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{
-    Broker, Introduction, MAX_PEER_ADDRESSES, PeerAddress, PeerRequest, PeerResponse,
+    Broker, DiscoveryResponse, MAX_PEER_ADDRESSES, PeerAddress, PeerRequest, PeerResponse,
 };
 
 use super::core::Core;
@@ -137,7 +137,7 @@ impl Core {
                     Err(rejection) => rejection.code == ErrorCode::InvalidRequest,
                 };
                 if has_responded && !self.is_foreign_broker(peer) {
-                    let id = self.call(peer, &PeerRequest::Introduce, RESPONSE_TIMEOUT);
+                    let id = self.call(peer, &PeerRequest::Discovery, RESPONSE_TIMEOUT);
                     self.leader_discovery.query = Some(DiscoveryQuery::Brokers { id });
                 }
                 return true;
@@ -148,7 +148,7 @@ impl Core {
         self.leader_discovery.query = None;
         self.leader_discovery.not_before = add_ms(now, QUERY_INTERVAL_MS);
         match result {
-            Ok(PeerResponse::Introduction(Introduction { leader, brokers })) => {
+            Ok(PeerResponse::Discovery(DiscoveryResponse { leader, brokers })) => {
                 let local_id = self.identity().broker;
                 self.leader_discovery.reported_leader = leader.filter(|leader| *leader != local_id);
                 let known_peers = &mut self.leader_discovery.peers;
@@ -187,8 +187,8 @@ impl Core {
     }
 
     /// Returns the leader and the broker addresses for a querying peer.
-    pub(super) fn discovery_response(&self) -> Introduction {
-        Introduction {
+    pub(super) fn discovery_response(&self) -> DiscoveryResponse {
+        DiscoveryResponse {
             leader: self.quorum().leader(),
             brokers: self.cluster().brokers().filter_map(peer_address).collect(),
         }

@@ -121,8 +121,8 @@ impl Core {
                 let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
             Ok(PeerRequest::Load) => self.balancing.load_request = Some(LoadRequest::Peer(reply)),
-            Ok(PeerRequest::Introduce) => {
-                let response = PeerResponse::Introduction(self.discovery_response());
+            Ok(PeerRequest::Discovery) => {
+                let response = PeerResponse::Discovery(self.discovery_response());
                 let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
             Ok(PeerRequest::MetadataChange { change, is_retry }) => match check_peer(from, &change)

@@ -66,7 +66,7 @@ pub(super) fn extract_report(
         } => Err(rejection),
         PeerResponse::Outcome { outcome: Ok(_), .. }
         | PeerResponse::Heartbeat { .. }
-        | PeerResponse::Introduction(_)
+        | PeerResponse::Discovery(_)
         | PeerResponse::Load(_)
         | PeerResponse::Condition(_)
         | PeerResponse::Summary(_) => {

@@ -93,8 +93,8 @@ pub use leases::{Heartbeat, LeaseEffect, LeaseInput, LeaseSettings, Leases};
 pub use mirrors::MirrorChange;
 pub use partition::{ClusterTopic, LeaderRecovery, Partition, PartitionFault};
 pub use peer::{
-    Introduction, MAX_PEER_ADDRESSES, MetadataChange, PeerAddress, PeerCodecError, PeerCondition,
-    PeerRequest, PeerResponse,
+    DiscoveryResponse, MAX_PEER_ADDRESSES, MetadataChange, PeerAddress, PeerCodecError,
+    PeerCondition, PeerRequest, PeerResponse,
 };
 pub use plan::ClusterRequest;
 pub use remote_topics::{DeletedTopic, DeletionStage, RemoteChange};

@@ -20,7 +20,7 @@ const REQUEST_MAGIC: [u8; 4] = *b"MRCA";
 const RESPONSE_MAGIC: [u8; 4] = *b"MRCB";
 const VERSION: u16 = 1;
 
-/// Maximum number of brokers in an introduction, which equals the broker limit.
+/// Maximum number of brokers in a discovery response, which equals the broker limit.
 pub const MAX_PEER_ADDRESSES: usize = MAX_BROKERS;
 
 /// A requested metadata change.
@@ -49,7 +49,7 @@ pub struct PeerAddress {
 
 /// The leader and the brokers known to a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Introduction {
+pub struct DiscoveryResponse {
     /// The quorum leader.
     pub leader: Option<BrokerId>,
     /// The brokers of the cluster, at most [`MAX_PEER_ADDRESSES`].
@@ -83,7 +83,7 @@ pub enum PeerRequest {
     Status,
     /// Requests the leader and the broker addresses. Sent by a broker that has no contact with the
     /// leader.
-    Introduce,
+    Discovery,
     /// Exchanges metadata summaries. Versions without founding IDs reject it as damaged.
     Compare(MetadataSummary),
     /// Requests a [`PeerCondition`]. Older versions reject it as damaged.
@@ -114,7 +114,7 @@ pub enum PeerResponse {
     /// The quorum status. Nodes other than the leader respond with [`ErrorCode::NotController`].
     Status(QuorumReport),
     /// The leader and the broker addresses.
-    Introduction(Introduction),
+    Discovery(DiscoveryResponse),
     /// The responding broker's metadata summary.
     Summary(MetadataSummary),
     /// The response to [`PeerRequest::Condition`].
@@ -150,7 +150,7 @@ enum RequestBody {
         wants_to_stop: bool,
     },
     Status,
-    Introduce,
+    Discovery,
     /// Boxed so that the earlier variants keep their layout.
     Compare(Box<MetadataSummary>),
     Condition,
@@ -187,7 +187,7 @@ enum ResponseBody {
     },
     /// Boxed so that the earlier variants keep their layout.
     Status(Box<QuorumReport>),
-    Introduction {
+    Discovery {
         leader: Option<BrokerId>,
         brokers: Vec<PeerAddress>,
     },
@@ -221,7 +221,7 @@ impl PeerRequest {
                 wants_to_stop,
             },
             Self::Status => RequestBody::Status,
-            Self::Introduce => RequestBody::Introduce,
+            Self::Discovery => RequestBody::Discovery,
             Self::Compare(summary) => RequestBody::Compare(Box::new(summary)),
             Self::Condition => RequestBody::Condition,
             Self::Load => RequestBody::Load,
@@ -254,7 +254,7 @@ impl PeerRequest {
                 wants_to_stop,
             }),
             RequestBody::Status => Self::Status,
-            RequestBody::Introduce => Self::Introduce,
+            RequestBody::Discovery => Self::Discovery,
             RequestBody::Compare(summary) => Self::Compare(*summary),
             RequestBody::Condition => Self::Condition,
             RequestBody::Load => Self::Load,
@@ -278,8 +278,8 @@ impl PeerResponse {
                 may_stop,
             },
             Self::Status(report) => ResponseBody::Status(Box::new(report)),
-            Self::Introduction(Introduction { leader, brokers }) => {
-                ResponseBody::Introduction { leader, brokers }
+            Self::Discovery(DiscoveryResponse { leader, brokers }) => {
+                ResponseBody::Discovery { leader, brokers }
             }
             Self::Summary(summary) => ResponseBody::Compared(Box::new(summary)),
             Self::Condition(condition) => ResponseBody::Condition(Box::new(condition)),
@@ -325,12 +325,12 @@ impl PeerResponse {
                 });
             }
             ResponseBody::Status(report) => return Ok(Self::Status(*report)),
-            ResponseBody::Introduction {
+            ResponseBody::Discovery {
                 leader,
                 mut brokers,
             } => {
                 brokers.truncate(MAX_PEER_ADDRESSES);
-                return Ok(Self::Introduction(Introduction { leader, brokers }));
+                return Ok(Self::Discovery(DiscoveryResponse { leader, brokers }));
             }
             ResponseBody::Compared(summary) => return Ok(Self::Summary(*summary)),
             ResponseBody::Condition(condition) => return Ok(Self::Condition(*condition)),
@@ -420,7 +420,7 @@ mod tests {
                 change: MetadataChange::Voters(VoterChange::Remove(BrokerId(2))),
                 is_retry: false,
             },
-            PeerRequest::Introduce,
+            PeerRequest::Discovery,
             PeerRequest::Compare(summary()),
             PeerRequest::Condition,
             PeerRequest::Load,
@@ -479,7 +479,7 @@ mod tests {
             commit: 9,
             members: vec![member(1, true), member(2, false)],
         });
-        let introduction = PeerResponse::Introduction(Introduction {
+        let discovery = PeerResponse::Discovery(DiscoveryResponse {
             leader: Some(BrokerId(2)),
             brokers: vec![PeerAddress {
                 broker: BrokerId(2),
@@ -495,7 +495,7 @@ mod tests {
             is_requester_fenced: true,
         });
         responses
-            .chain([heartbeat, report, introduction, summary_response, condition])
+            .chain([heartbeat, report, discovery, summary_response, condition])
             .collect()
     }
 

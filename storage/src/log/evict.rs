@@ -50,16 +50,16 @@ impl<D: Disk> Log<D> {
         self.maintain_with(now, MaintenanceScope::Eviction).await
     }
 
-    /// Makes the last [`Log::hold_evictions`] durable without waiting for maintenance.
+    /// Makes the last [`Log::set_eviction_suspended`] durable without waiting for maintenance.
     ///
     /// # Errors
     /// [`ChangeError`] if the log is read-only or the disk failed.
-    pub async fn persist_eviction_hold(&self) -> Result<(), ChangeError> {
+    pub async fn persist_eviction_suspension(&self) -> Result<(), ChangeError> {
         let _guard = self.shared.changes_gate.enter().await;
         self.check_writable()?;
         self.shared
             .storage
-            .upgrade_layout(self.holds_evictions())
+            .upgrade_layout(self.is_eviction_suspended())
             .await?;
         self.advance_starts(self.log_start(), 0).await?;
         Ok(())
@@ -234,7 +234,7 @@ impl<D: Disk> Log<D> {
                 head,
                 evicted_to: removed.fold(local_start, Offset::max),
                 precompacted_end: self.precompacted_end(),
-                is_held: self.holds_evictions(),
+                is_suspended: self.is_eviction_suspended(),
             }),
             ..state.start_file()
         }
@@ -252,12 +252,12 @@ impl<D: Disk> Log<D> {
         let seed = self.shared.id.checksum_seed();
         let stored = self.shared.state.borrow().tiering.stored;
         let is_stored = stored.is_some();
-        if let Some(tier) = file.tier.as_mut().filter(|it| it.is_held)
+        if let Some(tier) = file.tier.as_mut().filter(|it| it.is_suspended)
             && let Err(error) = storage.upgrade_layout(true).await
         {
-            // Retention must still free a full disk. A later maintenance stores the hold.
+            // Retention must still free a full disk. A later maintenance stores the suspension.
             tracing::warn!(log = %self.name(), %error, "could not record that eviction is suspended");
-            tier.is_held = stored.is_some_and(|it| it.is_held);
+            tier.is_suspended = stored.is_some_and(|it| it.is_suspended);
         }
         let mut replaced = storage.replace_start_file(dir, seed, &file).await;
         if replaced.is_err() && !is_stored && self.release_reserve().await.is_ok() {

@@ -35,12 +35,12 @@ pub(crate) struct Tiering {
     pub(super) stored: Option<StoredTier>,
     /// The end of the last compacted frame that was copied from a leader.
     pub(super) copied_compacted_end: Offset,
-    /// Whether the head or the hold has changed since the last maintenance.
+    /// Whether the head or the suspension has changed since the last maintenance.
     pub(super) is_changed: bool,
     /// See [`Log::evict_below`].
     pub(super) evict_below: Offset,
-    /// See [`Log::hold_evictions`]. Until its first call, the stored value applies.
-    pub(super) is_held: Option<bool>,
+    /// See [`Log::set_eviction_suspended`]. Until its first call, the stored value applies.
+    pub(super) is_suspended: Option<bool>,
     /// See [`Log::confirm_eviction`]. `None` if evictions need no confirmation.
     pub(super) confirmed_end: Option<Offset>,
     /// The end of the records that were last found due for eviction.
@@ -86,10 +86,10 @@ impl<D: Disk> Log<D> {
 
     /// Suspends or resumes eviction, for a bucket that may no longer have the known head's objects.
     /// The next maintenance stores the change, because the local records may be the only copy.
-    pub fn hold_evictions(&self, is_held: bool) {
-        let is_changed = self.holds_evictions() != is_held;
+    pub fn set_eviction_suspended(&self, is_suspended: bool) {
+        let is_changed = self.is_eviction_suspended() != is_suspended;
         let tiering = &mut self.shared.state.borrow_mut().tiering;
-        tiering.is_held = Some(is_held);
+        tiering.is_suspended = Some(is_suspended);
         tiering.is_changed |= is_changed;
     }
 
@@ -111,10 +111,10 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether eviction is suspended.
     #[must_use]
-    pub fn holds_evictions(&self) -> bool {
+    pub fn is_eviction_suspended(&self) -> bool {
         let tiering = &self.shared.state.borrow().tiering;
-        let stored = tiering.stored.is_some_and(|it| it.is_held);
-        tiering.is_held.unwrap_or(stored)
+        let stored = tiering.stored.is_some_and(|it| it.is_suspended);
+        tiering.is_suspended.unwrap_or(stored)
     }
 
     /// Returns the end of the records that may be uploaded. They are committed and durable, and
@@ -217,7 +217,7 @@ impl<D: Disk> Log<D> {
                 head: start.tier,
                 evicted_to: end,
                 precompacted_end: Offset::ZERO,
-                is_held: false,
+                is_suspended: false,
             }),
             ..StartFile::default()
         })
@@ -228,8 +228,8 @@ impl<D: Disk> Log<D> {
     pub(super) fn evictable_end(&self) -> Offset {
         let end = self.tier().end;
         let allowed = self.shared.state.borrow().tiering.evict_below;
-        let is_held = self.holds_evictions();
-        match self.settings().tiers() && !is_held && self.precompacted_end() <= end {
+        let is_suspended = self.is_eviction_suspended();
+        match self.settings().tiers() && !is_suspended && self.precompacted_end() <= end {
             true => end.min(self.retained_from().max(allowed)),
             false => Offset::ZERO,
         }
@@ -285,7 +285,7 @@ impl<D: Disk> State<D> {
                 head,
                 evicted_to: std::mem::replace(&mut self.log_start, start),
                 precompacted_end: Offset::ZERO,
-                is_held: false,
+                is_suspended: false,
             });
         }
         if let Some(stored) = self.tiering.stored

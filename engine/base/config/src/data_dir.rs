@@ -47,8 +47,8 @@ use meta::{MAX_META_LEN, META, Meta, check_cluster, next_start, read_meta, write
 pub use placement::DirectorySet;
 pub use state::{DirectoryIndex, DirectoryState, Retirement};
 pub use upgrades::{
-    admit_companions, admit_eviction_holds, admit_evictions, admit_journals, admit_mirrors,
-    admit_transactions,
+    raise_layout_for_companions, raise_layout_for_eviction_suspension, raise_layout_for_evictions,
+    raise_layout_for_journals, raise_layout_for_mirrors, raise_layout_for_transactions,
 };
 
 /// The subdirectory that holds the cluster metadata.

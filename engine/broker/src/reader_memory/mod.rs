@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use flume::RecvTimeoutError;
-use millrace_config::checks::kernel::{Kernel, Limiter};
+use millrace_config::checks::kernel::{Kernel, LimitSource};
 use millrace_config::config::{Config, MemorySize};
 use millrace_net::TimeSlice;
 use millrace_shard::metrics::{Counter, Gauge, thread_time};
@@ -252,8 +252,8 @@ impl BaseCacheSizes {
 
 const fn counter(reason: ReturnReason) -> Counter {
     match reason {
-        ReturnReason::LowMemory(Limiter::Machine) => Counter::ReaderMemoryForMachine,
-        ReturnReason::LowMemory(Limiter::Group) => Counter::ReaderMemoryForGroup,
+        ReturnReason::LowMemory(LimitSource::Host) => Counter::ReaderMemoryForMachine,
+        ReturnReason::LowMemory(LimitSource::Cgroup) => Counter::ReaderMemoryForGroup,
         ReturnReason::Pressure => Counter::ReaderMemoryForPressure,
         ReturnReason::Idle => Counter::ReaderMemoryIdle,
     }

@@ -14,7 +14,7 @@
 
 use std::time::{Duration, Instant};
 
-use millrace_config::checks::kernel::{AvailableMemory, Limiter};
+use millrace_config::checks::kernel::{AvailableMemory, LimitSource};
 
 /// The amount by which a shard grows at a time.
 pub(super) const STEP: u64 = 16 << 20;
@@ -63,7 +63,7 @@ const LOW_MEMORY_DIVISOR: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReturnReason {
     /// Free memory is low.
-    LowMemory(Limiter),
+    LowMemory(LimitSource),
     /// Processes are stalling on memory.
     Pressure,
     /// The memory is no longer needed.
@@ -158,12 +158,12 @@ impl Shares {
         let is_running_out = self.is_running_out(now, allocated);
         let (allowed, reason) = match available {
             _ if is_idle => (0, ReturnReason::Idle),
-            Some(available) if is_running_out => (0, ReturnReason::LowMemory(available.limiter)),
+            Some(available) if is_running_out => (0, ReturnReason::LowMemory(available.source)),
             Some(available) if is_under_pressure && allocated <= normal_limit => {
                 (allowed(allocated, &available, true), ReturnReason::Pressure)
             }
-            Some(available) => (normal_limit, ReturnReason::LowMemory(available.limiter)),
-            None => (0, ReturnReason::LowMemory(Limiter::Machine)),
+            Some(available) => (normal_limit, ReturnReason::LowMemory(available.source)),
+            None => (0, ReturnReason::LowMemory(LimitSource::Host)),
         };
         self.allowed = allowed.min(self.max);
         let mut orders = match allocated > self.allowed {
@@ -307,7 +307,7 @@ mod tests {
         Some(AvailableMemory {
             free,
             total: 16 * GIB,
-            limiter: Limiter::Machine,
+            source: LimitSource::Host,
         })
     }
 
@@ -362,7 +362,7 @@ mod tests {
             .iter()
             .filter_map(|order| order.returned)
             .map(|(bytes, reason)| {
-                assert_eq!(reason, ReturnReason::LowMemory(Limiter::Machine));
+                assert_eq!(reason, ReturnReason::LowMemory(LimitSource::Host));
                 bytes
             })
             .sum();

@@ -189,7 +189,7 @@ fn both_kinds_of_clients_share_the_port_and_records() {
     assert_eq!(records(&plain.fetch("t", 0, 0))[0].1, long);
 }
 
-/// `MILLRACE_MOVES` overrides the number of connections to hand off.
+/// `MILLRACE_MOVES` overrides the number of connections to move.
 #[test]
 fn a_tls_login_persists_when_requests_and_the_connection_move() {
     const IN_FLIGHT: i64 = 20;
@@ -219,7 +219,7 @@ fn a_tls_login_persists_when_requests_and_the_connection_move() {
         let index = number % 2;
         let mut alice = TlsClient::connect(&rig, versions[number as usize / 2 % 2]);
         alice.log_in("alice");
-        // All requests are in flight before the first response or the handoff.
+        // All requests are in flight before the first response or the move.
         let request = || produce_request(-1, "t", [(index, Some(batch(&["x"])))]);
         let ids: Vec<i32> = (0..IN_FLIGHT)
             .map(|_| alice.send(PRODUCE, request()))

@@ -92,7 +92,7 @@ pub async fn create(
         .map_err(|error| Rejection::new(ErrorCode::UnknownServerError, error.to_string()))?;
     let (name, mut overrides) = (topic.name.clone(), topic.settings);
     overrides.extend(activation.clone());
-    let is_manual = matches!(topic.placement, Placement::Explicit(_)) && shard.peers().is_some();
+    let is_explicit = matches!(topic.placement, Placement::Explicit(_)) && shard.peers().is_some();
     let (partitions, replication, request) = match topic.placement {
         Placement::Explicit(assignments) => (
             u32::try_from(assignments.len()).unwrap_or(u32::MAX),
@@ -135,7 +135,7 @@ pub async fn create(
     change(shard, request, intent).await?;
     if intent == Intent::Apply {
         caller.audit_change("topic created", Operation::Create, "topic", &topic.name);
-        if is_manual {
+        if is_explicit {
             pins::keep_assignment(shard, id).await;
         }
     }
@@ -194,7 +194,7 @@ pub async fn add_partitions(
     intent: Intent,
 ) -> Result<(), Rejection> {
     caller.authorize(Operation::Alter, Resource::topic(name))?;
-    let is_manual = assignments.is_some() && shard.peers().is_some();
+    let is_explicit = assignments.is_some() && shard.peers().is_some();
     let request = ClusterRequest::CreatePartitions {
         name: name.to_owned(),
         total,
@@ -213,7 +213,7 @@ pub async fn add_partitions(
             .cluster()
             .topic_by_name(name)
             .map(|it| it.id);
-        if let Some(id) = id.filter(|_| is_manual) {
+        if let Some(id) = id.filter(|_| is_explicit) {
             pins::keep_assignment(shard, id).await;
         }
     }

@@ -154,8 +154,8 @@ impl<'a> Tier<'a> {
     pub(crate) fn set_comparison(self, comparison: Comparison) {
         self.link().comparison.set(comparison);
         if comparison == Comparison::Differs && self.partition.log.settings().tiers() {
-            // The hold makes the upload task repeat the comparison and report it.
-            self.hold_evictions(true);
+            // The suspension makes the upload task repeat the comparison and report it.
+            self.set_eviction_suspended(true);
             self.set_rejects_appends(true);
         }
     }
@@ -179,17 +179,17 @@ impl<'a> Tier<'a> {
     }
 
     /// Suspends or resumes eviction on this replica and, if it leads, on its followers.
-    pub(crate) fn hold_evictions(self, is_suspended: bool) {
-        if self.holds_evictions() != is_suspended {
-            self.partition.log.hold_evictions(is_suspended);
+    pub(crate) fn set_eviction_suspended(self, is_suspended: bool) {
+        if self.is_eviction_suspended() != is_suspended {
+            self.partition.log.set_eviction_suspended(is_suspended);
             self.partition.record_deadline();
             self.announce();
         }
     }
 
     /// Returns whether the store may no longer have what the known head lists.
-    pub(crate) fn holds_evictions(self) -> bool {
-        self.partition.log.holds_evictions()
+    pub(crate) fn is_eviction_suspended(self) -> bool {
+        self.partition.log.is_eviction_suspended()
     }
 
     /// Returns the first offset that is not uploaded and has not expired.

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
-use millrace_config::data_dir::{DataDirError, admit_companions, admit_mirrors};
+use millrace_config::data_dir::{
+    DataDirError, raise_layout_for_companions, raise_layout_for_mirrors,
+};
 use millrace_macros::boxed;
 use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, TopicId};
 use millrace_replication::Rejection;
@@ -49,7 +51,7 @@ impl Shard {
         self.prepare_mirror_layout().await?;
         match log.companion_kind() {
             Some(_) => {
-                self.raise_layout(&self.companions.has_layout, admit_companions)
+                self.raise_layout(&self.companions.has_layout, raise_layout_for_companions)
                     .await
             }
             None => Ok(()),
@@ -62,7 +64,7 @@ impl Shard {
         if self.metadata.cluster().feature_level() < MIRRORS {
             return Ok(());
         }
-        self.raise_layout(&self.companions.has_mirror_layout, admit_mirrors)
+        self.raise_layout(&self.companions.has_mirror_layout, raise_layout_for_mirrors)
             .await
     }
 

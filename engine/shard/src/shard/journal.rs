@@ -10,7 +10,7 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_config::data_dir::{DirectorySet, admit_journals};
+use millrace_config::data_dir::{DirectorySet, raise_layout_for_journals};
 use millrace_macros::boxed;
 use millrace_model::{LeaderEpoch, LogId, ShardId};
 use millrace_runtime::{blocking, random, sleep};
@@ -202,8 +202,8 @@ pub(super) async fn create(shard: Rc<Shard>, directory: Rc<Directory>) {
 
 async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> {
     let path = shard.config().data_dir.clone();
-    let admitted = blocking(move || admit_journals(&path)).await;
-    admitted.map_err(|error| error.to_string())?;
+    let raised = blocking(move || raise_layout_for_journals(&path)).await;
+    raised.map_err(|error| error.to_string())?;
     let (group, storage) = (directory.journal(), directory.storage());
     let owns = |log: LogId| log.shard(group.shards()) == shard.id();
     let mut plan = plan(group, shard.info.epoch(), shard.budget().limit());

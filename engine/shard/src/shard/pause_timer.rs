@@ -59,7 +59,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
                 });
             }
             if now >= deadline + TICK {
-                // Segments keep being merged until the readers have been woken and have run.
+                // TCP segments keep being merged until the readers have been woken and have run.
                 yield_to_all().await;
                 yield_to_all().await;
                 timer

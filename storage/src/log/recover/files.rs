@@ -179,7 +179,7 @@ impl<D: Disk> Recovery<'_, D> {
         let recorded = markers.copied().fold(recorded, Offset::max);
         let first = first.filter(|first| *first > recorded)?;
         self.has_lost_start |= is_tiered && self.start_agrees.is_none();
-        let tier = self.start.tier.filter(|tier| !tier.is_held);
+        let tier = self.start.tier.filter(|tier| !tier.is_suspended);
         let is_in_bucket = tier.is_some_and(|tier| tier.head.end >= first);
         // A lost log-start file may have recorded an eviction, which leaves the log start unchanged.
         let is_explained = is_in_bucket || is_tiered && self.has_lost_start;

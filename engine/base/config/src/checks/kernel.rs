@@ -15,18 +15,18 @@ use crate::config::{MemoryLimit, Resources};
 const ROOT_VARIABLE: &str = "MILLRACE_TEST_KERNEL";
 
 /// Mount points of cgroup v2. The second is used when v1 is also mounted.
-const UNIFIED: [&str; 2] = ["sys/fs/cgroup", "sys/fs/cgroup/unified"];
+const V2_MOUNTS: [&str; 2] = ["sys/fs/cgroup", "sys/fs/cgroup/unified"];
 
 /// Mount point of cgroup v1, with one subdirectory per controller.
-const LEGACY: &str = "sys/fs/cgroup";
+const V1_MOUNT: &str = "sys/fs/cgroup";
 
 /// The source of a memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limiter {
+pub enum LimitSource {
     /// The host's physical memory.
-    Machine,
+    Host,
     /// A control group, such as that of a container.
-    Group,
+    Cgroup,
 }
 
 /// The memory available to a process.
@@ -37,7 +37,7 @@ pub struct AvailableMemory {
     /// Total bytes.
     pub total: u64,
     /// The source of the limit.
-    pub limiter: Limiter,
+    pub source: LimitSource,
 }
 
 /// A reader of the kernel's resource files.
@@ -62,20 +62,16 @@ impl Kernel {
     /// Returns the tightest limits of the host and all cgroups, for a process with `cores` cores in
     /// its affinity mask.
     pub fn resources(&self, cores: usize) -> Resources {
-        let unified = self
-            .unified_groups()
-            .filter_map(|it| unified_cpu_quota(&it));
-        let legacy = self.legacy_groups("cpu");
-        let quotas = unified.chain(legacy.filter_map(|it| legacy_cpu_quota(&it)));
-        let unified = self
-            .unified_groups()
-            .filter_map(|it| unified_memory_limit(&it));
-        let legacy = self.legacy_groups("memory");
-        let groups = unified.chain(legacy.filter_map(|it| legacy_memory_limit(&it)));
-        let machine = self
+        let v2 = self.v2_cgroups().filter_map(|it| v2_cpu_quota(&it));
+        let v1 = self.v1_cgroups("cpu");
+        let quotas = v2.chain(v1.filter_map(|it| v1_cpu_quota(&it)));
+        let v2 = self.v2_cgroups().filter_map(|it| v2_memory_limit(&it));
+        let v1 = self.v1_cgroups("memory");
+        let cgroups = v2.chain(v1.filter_map(|it| v1_memory_limit(&it)));
+        let host = self
             .host_memory()
-            .map(|available| MemoryLimit::Machine(available.total));
-        let limits = groups.map(MemoryLimit::Group).chain(machine);
+            .map(|available| MemoryLimit::Host(available.total));
+        let limits = cgroups.map(MemoryLimit::Cgroup).chain(host);
         Resources {
             cores,
             millicores: quotas.min(),
@@ -86,26 +82,26 @@ impl Kernel {
     /// Returns the lowest available memory among the host and the cgroups, or `None` if the host
     /// does not report its memory.
     pub fn available_memory(&self) -> Option<AvailableMemory> {
-        let machine = self.host_memory()?;
-        let unified = self
-            .unified_groups()
-            .filter_map(|group| unified_available_memory(&group));
-        let legacy = self
-            .legacy_groups("memory")
-            .filter_map(|group| legacy_available_memory(&group));
+        let host = self.host_memory()?;
+        let v2 = self
+            .v2_cgroups()
+            .filter_map(|cgroup| v2_available_memory(&cgroup));
+        let v1 = self
+            .v1_cgroups("memory")
+            .filter_map(|cgroup| v1_available_memory(&cgroup));
         // A cgroup limit above the host's memory overstates the free memory and is ignored.
-        let min = unified.chain(legacy).min_by_key(|group| group.free);
+        let min = v2.chain(v1).min_by_key(|cgroup| cgroup.free);
         Some(match min {
-            Some(group) if group.free < machine.free => group,
-            _ => machine,
+            Some(cgroup) if cgroup.free < host.free => cgroup,
+            _ => host,
         })
     }
 
     /// Returns the cumulative memory stall time of the host plus that of the process's cgroup. Zero
     /// if the kernel does not track it.
     pub fn memory_stall_time(&self) -> Duration {
-        let cgroup = self.unified_groups().next();
-        let cgroup = cgroup.map(|group| group.join("memory.pressure"));
+        let cgroup = self.v2_cgroups().next();
+        let cgroup = cgroup.map(|cgroup| cgroup.join("memory.pressure"));
         let files = [Some(self.root.join("proc/pressure/memory")), cgroup];
         let texts = files.into_iter().flatten().filter_map(|file| text(&file));
         texts.filter_map(|text| total_stall_time(&text)).sum()
@@ -114,13 +110,13 @@ impl Kernel {
     /// Returns the cumulative time for which CPU quotas have throttled the process's cgroups, summed
     /// over the CPUs.
     pub fn throttled_time(&self) -> Duration {
-        let groups = self.unified_groups().chain(self.legacy_groups("cpu"));
+        let cgroups = self.v2_cgroups().chain(self.v1_cgroups("cpu"));
         let time = |line: &str| match line.split_once(' ')? {
             ("throttled_usec", time) => time.parse().ok().map(Duration::from_micros),
             ("throttled_time", time) => time.parse().ok().map(Duration::from_nanos),
             _ => None,
         };
-        groups
+        cgroups
             .filter_map(|it| text(&it.join("cpu.stat"))?.lines().find_map(time))
             .sum()
     }
@@ -152,14 +148,14 @@ impl Kernel {
             // Some emulations of `/proc/meminfo` lack `MemAvailable`.
             free: bytes("MemAvailable").or_else(|| bytes("MemFree"))?,
             total: bytes("MemTotal")?,
-            limiter: Limiter::Machine,
+            source: LimitSource::Host,
         })
     }
 
     /// Returns the process's v2 cgroup and its ancestors.
-    fn unified_groups(&self) -> impl Iterator<Item = PathBuf> {
-        let path = self.own_group(str::is_empty);
-        let mounts = UNIFIED.map(|mount| self.root.join(mount));
+    fn v2_cgroups(&self) -> impl Iterator<Item = PathBuf> {
+        let path = self.own_cgroup(str::is_empty);
+        let mounts = V2_MOUNTS.map(|mount| self.root.join(mount));
         let mount = mounts
             .into_iter()
             .find(|mount| mount.join("cgroup.controllers").exists());
@@ -168,16 +164,16 @@ impl Kernel {
             .flat_map(move |mount| with_ancestors(&mount, path.as_deref()))
     }
 
-    fn legacy_groups(&self, controller: &str) -> impl Iterator<Item = PathBuf> {
-        let path = self.own_group(|controllers| controllers.split(',').any(|it| it == controller));
-        with_ancestors(&self.root.join(LEGACY).join(controller), path.as_deref()).into_iter()
+    fn v1_cgroups(&self, controller: &str) -> impl Iterator<Item = PathBuf> {
+        let path = self.own_cgroup(|controllers| controllers.split(',').any(|it| it == controller));
+        with_ancestors(&self.root.join(V1_MOUNT).join(controller), path.as_deref()).into_iter()
     }
 
     /// Returns the path of the process's cgroup in the hierarchy whose controllers match
     /// `matches`.
-    fn own_group(&self, matches: impl Fn(&str) -> bool) -> Option<String> {
-        let groups = text(&self.root.join("proc/self/cgroup"))?;
-        groups.lines().find_map(|line| {
+    fn own_cgroup(&self, matches: impl Fn(&str) -> bool) -> Option<String> {
+        let cgroups = text(&self.root.join("proc/self/cgroup"))?;
+        cgroups.lines().find_map(|line| {
             let mut fields = line.splitn(3, ':').skip(1);
             let (controllers, path) = (fields.next()?, fields.next()?);
             matches(controllers).then(|| path.to_owned())
@@ -195,24 +191,24 @@ fn with_ancestors(mount: &Path, path: Option<&str>) -> Vec<PathBuf> {
     };
     let ancestors = cgroup
         .ancestors()
-        .take_while(|group| group.starts_with(mount));
+        .take_while(|cgroup| cgroup.starts_with(mount));
     ancestors
-        .filter(|group| group.is_dir())
+        .filter(|cgroup| cgroup.is_dir())
         .map(Path::to_owned)
         .collect()
 }
 
 /// Returns the CPU quota of a v2 cgroup in millicores, if it has one.
-fn unified_cpu_quota(group: &Path) -> Option<u64> {
-    let text = text(&group.join("cpu.max"))?;
+fn v2_cpu_quota(cgroup: &Path) -> Option<u64> {
+    let text = text(&cgroup.join("cpu.max"))?;
     let (quota, period) = text.trim().split_once(' ')?;
     millicores(quota.parse().ok()?, period.parse().ok()?)
 }
 
 /// Returns the CPU quota of a v1 cgroup in millicores. A quota of -1 means no limit.
-fn legacy_cpu_quota(group: &Path) -> Option<u64> {
-    let quota = number(&group.join("cpu.cfs_quota_us"))?;
-    millicores(quota, number(&group.join("cpu.cfs_period_us"))?)
+fn v1_cpu_quota(cgroup: &Path) -> Option<u64> {
+    let quota = number(&cgroup.join("cpu.cfs_quota_us"))?;
+    millicores(quota, number(&cgroup.join("cpu.cfs_period_us"))?)
 }
 
 fn millicores(quota: u64, period: u64) -> Option<u64> {
@@ -220,41 +216,41 @@ fn millicores(quota: u64, period: u64) -> Option<u64> {
 }
 
 /// Returns the memory limit of a v2 cgroup, if it has one.
-fn unified_memory_limit(group: &Path) -> Option<u64> {
+fn v2_memory_limit(cgroup: &Path) -> Option<u64> {
     // Processes are throttled above `memory.high` and killed above `memory.max`.
-    let limits = ["memory.high", "memory.max"].map(|name| number(&group.join(name)));
+    let limits = ["memory.high", "memory.max"].map(|name| number(&cgroup.join(name)));
     limits.into_iter().flatten().min()
 }
 
 /// Returns the memory limit of a v1 cgroup. A huge value means no limit.
-fn legacy_memory_limit(group: &Path) -> Option<u64> {
+fn v1_memory_limit(cgroup: &Path) -> Option<u64> {
     const UNLIMITED: u64 = 1 << 60;
     // The hierarchical limit includes ancestor cgroups, which a container cannot see.
-    let own_limit = number(&group.join("memory.limit_in_bytes"));
-    let limits = [own_limit, statistic(group, "hierarchical_memory_limit")];
+    let own_limit = number(&cgroup.join("memory.limit_in_bytes"));
+    let limits = [own_limit, statistic(cgroup, "hierarchical_memory_limit")];
     let lowest = limits.into_iter().flatten().min();
     lowest.filter(|limit| *limit < UNLIMITED)
 }
 
 /// Returns the available memory of a v2 cgroup, if it has a limit.
-fn unified_available_memory(group: &Path) -> Option<AvailableMemory> {
-    let limit = unified_memory_limit(group)?;
-    let used = number(&group.join("memory.current"))?;
+fn v2_available_memory(cgroup: &Path) -> Option<AvailableMemory> {
+    let limit = v2_memory_limit(cgroup)?;
+    let used = number(&cgroup.join("memory.current"))?;
     Some(available_under_limit(
         limit,
         used,
-        inactive_cache(group, "inactive_file"),
+        inactive_cache(cgroup, "inactive_file"),
     ))
 }
 
 /// Returns the available memory of a v1 cgroup, if it has a limit.
-fn legacy_available_memory(group: &Path) -> Option<AvailableMemory> {
-    let limit = legacy_memory_limit(group)?;
-    let used = number(&group.join("memory.usage_in_bytes"))?;
+fn v1_available_memory(cgroup: &Path) -> Option<AvailableMemory> {
+    let limit = v1_memory_limit(cgroup)?;
+    let used = number(&cgroup.join("memory.usage_in_bytes"))?;
     Some(available_under_limit(
         limit,
         used,
-        inactive_cache(group, "total_inactive_file"),
+        inactive_cache(cgroup, "total_inactive_file"),
     ))
 }
 
@@ -262,17 +258,17 @@ fn available_under_limit(limit: u64, used: u64, cached: u64) -> AvailableMemory 
     AvailableMemory {
         free: limit.saturating_sub(used.saturating_sub(cached)),
         total: limit,
-        limiter: Limiter::Group,
+        source: LimitSource::Cgroup,
     }
 }
 
 /// Returns a cgroup's inactive page cache, which the kernel reclaims first.
-fn inactive_cache(group: &Path, name: &str) -> u64 {
-    statistic(group, name).unwrap_or(0)
+fn inactive_cache(cgroup: &Path, name: &str) -> u64 {
+    statistic(cgroup, name).unwrap_or(0)
 }
 
-fn statistic(group: &Path, name: &str) -> Option<u64> {
-    text(&group.join("memory.stat"))?.lines().find_map(|line| {
+fn statistic(cgroup: &Path, name: &str) -> Option<u64> {
+    text(&cgroup.join("memory.stat"))?.lines().find_map(|line| {
         let (key, bytes) = line.split_once(' ')?;
         (key == name).then(|| bytes.trim().parse().ok())?
     })
@@ -303,7 +299,7 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     /// Creates a fake host with 8 GiB of memory, 6 GiB available, and these files.
-    fn machine(files: &[(&str, &str)]) -> (tempfile::TempDir, Kernel) {
+    fn fake_host(files: &[(&str, &str)]) -> (tempfile::TempDir, Kernel) {
         let root = tempfile::tempdir().unwrap();
         let info = "MemTotal:        8388608 kB\nMemFree:         1048576 kB\nMemAvailable:    6291456 kB\n";
         for (name, text) in [("proc/meminfo", info)].iter().chain(files) {
@@ -315,23 +311,23 @@ mod tests {
         (root, kernel)
     }
 
-    fn available(free: u64, total: u64, limiter: Limiter) -> Option<AvailableMemory> {
+    fn available(free: u64, total: u64, source: LimitSource) -> Option<AvailableMemory> {
         Some(AvailableMemory {
             free,
             total,
-            limiter,
+            source,
         })
     }
 
     #[test]
     fn host_limits_apply_without_cgroups() {
-        let host_memory = available(6 * GIB, 8 * GIB, Limiter::Machine);
-        let (_root, kernel) = machine(&[]);
+        let host_memory = available(6 * GIB, 8 * GIB, LimitSource::Host);
+        let (_root, kernel) = fake_host(&[]);
         assert_eq!(
             (kernel.available_memory(), kernel.memory_stall_time()),
             (host_memory, Duration::ZERO)
         );
-        let (_root, kernel) = machine(&[
+        let (_root, kernel) = fake_host(&[
             ("proc/self/cgroup", "nonsense\n0::/a\n"),
             ("sys/fs/cgroup/cgroup.controllers", "memory"),
             ("sys/fs/cgroup/a/memory.max", "max\n"),
@@ -360,10 +356,10 @@ mod tests {
             ),
             ("proc/pressure/memory", "some avg10=0.00 total=500\n"),
         ];
-        let (root, kernel) = machine(&files);
+        let (root, kernel) = fake_host(&files);
         assert_eq!(
             kernel.available_memory(),
-            available(2 * GIB, 4 * GIB, Limiter::Group)
+            available(2 * GIB, 4 * GIB, LimitSource::Cgroup)
         );
         assert_eq!(kernel.memory_stall_time(), Duration::from_millis(2));
         // The limit is lowered at run time.
@@ -371,13 +367,13 @@ mod tests {
         fs::write(limit, "1073741824").unwrap();
         assert_eq!(
             kernel.available_memory(),
-            available(GIB, GIB, Limiter::Group)
+            available(GIB, GIB, LimitSource::Cgroup)
         );
     }
 
     #[test]
     fn cgroup_v1_limits_are_read_in_containers() {
-        let (_root, kernel) = machine(&[
+        let (_root, kernel) = fake_host(&[
             (
                 "proc/self/cgroup",
                 "5:cpu:/docker/x\n4:memory,hugetlb:/docker/x\n0::/\n",
@@ -391,9 +387,9 @@ mod tests {
         ]);
         assert_eq!(
             kernel.available_memory(),
-            available(GIB * 3 / 2, 2 * GIB, Limiter::Group)
+            available(GIB * 3 / 2, 2 * GIB, LimitSource::Cgroup)
         );
-        let (_root, kernel) = machine(&[
+        let (_root, kernel) = fake_host(&[
             ("proc/self/cgroup", "4:memory:/\n"),
             (
                 "sys/fs/cgroup/memory/memory.limit_in_bytes",
@@ -403,18 +399,18 @@ mod tests {
         ]);
         assert_eq!(
             kernel.available_memory(),
-            available(6 * GIB, 8 * GIB, Limiter::Machine)
+            available(6 * GIB, 8 * GIB, LimitSource::Host)
         );
     }
 
     #[test]
     fn the_lowest_quota_and_limit_of_nested_cgroups_apply() {
         let limits = |files: &[(&str, &str)]| {
-            let resources = machine(files).1.resources(8);
+            let resources = fake_host(files).1.resources(8);
             (resources.millicores, resources.memory.unwrap())
         };
-        assert_eq!(limits(&[]), (None, MemoryLimit::Machine(8 * GIB)));
-        let unified = [
+        assert_eq!(limits(&[]), (None, MemoryLimit::Host(8 * GIB)));
+        let v2 = [
             ("proc/self/cgroup", "0::/a/b/c\n"),
             ("sys/fs/cgroup/cgroup.controllers", "cpu memory"),
             ("sys/fs/cgroup/a/cpu.max", "75000 50000\n"),
@@ -423,8 +419,8 @@ mod tests {
             ("sys/fs/cgroup/a/memory.high", "1073741824\n"),
             ("sys/fs/cgroup/a/b/c/memory.max", "2147483648\n"),
         ];
-        assert_eq!(limits(&unified), (Some(1500), MemoryLimit::Group(GIB)));
-        let legacy = [
+        assert_eq!(limits(&v2), (Some(1500), MemoryLimit::Cgroup(GIB)));
+        let v1 = [
             ("proc/self/cgroup", "5:cpu,cpuacct:/a\n4:memory:/docker/x\n"),
             ("sys/fs/cgroup/cpu/cpu.cfs_quota_us", "200000\n"),
             ("sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"),
@@ -436,7 +432,7 @@ mod tests {
                 "hierarchical_memory_limit 1073741824\n",
             ),
         ];
-        assert_eq!(limits(&legacy), (Some(2000), MemoryLimit::Group(GIB)));
+        assert_eq!(limits(&v1), (Some(2000), MemoryLimit::Cgroup(GIB)));
     }
 
     #[test]

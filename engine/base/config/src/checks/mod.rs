@@ -92,8 +92,8 @@ pub fn evaluate_memory(shortfall: &Shortfall) -> Finding {
         fix += &format!(", or lower or unset {}", shortfall.explicit.join(", "));
     }
     match shortfall.limit {
-        MemoryLimit::Group(_) => error(shortfall.to_string(), fix),
-        MemoryLimit::Machine(_) => warning(shortfall.to_string(), fix),
+        MemoryLimit::Cgroup(_) => error(shortfall.to_string(), fix),
+        MemoryLimit::Host(_) => warning(shortfall.to_string(), fix),
     }
 }
 

@@ -65,10 +65,10 @@ pub struct Resources {
 /// A limit on memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryLimit {
-    /// The machine's memory. It may be overcommitted, and the kernel bounds socket buffers itself.
-    Machine(u64),
+    /// The host's memory. It may be overcommitted, and the kernel bounds socket buffers itself.
+    Host(u64),
     /// The limit of a control group, which is also charged for socket buffers.
-    Group(u64),
+    Cgroup(u64),
 }
 
 /// The budgets of a shard that have no setting.
@@ -221,7 +221,7 @@ impl<'a> Plan<'a> {
             }
         }
         config.budgets.responses = Some(ByteSize(unit / 2));
-        if let MemoryLimit::Group(_) = self.limit {
+        if let MemoryLimit::Cgroup(_) = self.limit {
             config.budgets.buffers = Some(ByteSize(unit / 2));
             let max = u32::try_from(unit / CONNECTION_BYTES * 2 * shards).ok();
             if let Some(max) = max.and_then(NonZeroU32::new)
@@ -273,7 +273,7 @@ fn sum(sizes: impl IntoIterator<Item = u64>) -> u64 {
 impl MemoryLimit {
     pub const fn bytes(self) -> u64 {
         match self {
-            Self::Machine(bytes) | Self::Group(bytes) => bytes,
+            Self::Host(bytes) | Self::Cgroup(bytes) => bytes,
         }
     }
 }
@@ -281,8 +281,8 @@ impl MemoryLimit {
 impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let limit_source = match self.limit {
-            MemoryLimit::Machine(_) => "the machine has",
-            MemoryLimit::Group(_) => "the memory limit of its control group is",
+            MemoryLimit::Host(_) => "the machine has",
+            MemoryLimit::Cgroup(_) => "the memory limit of its control group is",
         };
         let (needed, limit) = (self.needed.div_ceil(MIB), self.limit.bytes() / MIB);
         let (shards, plural) = (self.shards, if self.shards.get() > 1 { "s" } else { "" });
@@ -313,7 +313,7 @@ mod tests {
         Resources {
             cores,
             millicores: None,
-            memory: Some(MemoryLimit::Group(mib * MIB)),
+            memory: Some(MemoryLimit::Cgroup(mib * MIB)),
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) const LAYOUT_WITH_EVICTIONS: u32 = 6;
 
 /// The layout version set before a log first records that eviction is suspended. Earlier releases
 /// would take that `log-start` file for damaged, and resume eviction.
-pub(super) const LAYOUT_WITH_EVICTION_HOLDS: u32 = 7;
+pub(super) const LAYOUT_WITH_EVICTION_SUSPENSION: u32 = 7;
 
 /// The layout version from the cluster's first mirror on. Earlier releases would misread compacted
 /// batches of Kafka, and treat the metadata log as damaged.

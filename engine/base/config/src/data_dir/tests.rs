@@ -162,8 +162,8 @@ fn the_transactions_mark_survives_restarts() {
     };
     drop(DataDir::open(dir.path(), NODE).unwrap());
     assert_eq!(version(), "version=1");
-    admit_transactions(dir.path()).unwrap();
-    admit_transactions(dir.path()).unwrap();
+    raise_layout_for_transactions(dir.path()).unwrap();
+    raise_layout_for_transactions(dir.path()).unwrap();
     assert_eq!(version(), "version=2");
     let next = DataDir::open(dir.path(), NODE).unwrap();
     assert_eq!((version().as_str(), next.epoch().0), ("version=2", 2));
@@ -175,10 +175,10 @@ fn journals_raise_the_layout_of_any_directory() {
         let dir = tempfile::tempdir().unwrap();
         drop(DataDir::open(dir.path(), NODE).unwrap());
         if with_transactions {
-            admit_transactions(dir.path()).unwrap();
+            raise_layout_for_transactions(dir.path()).unwrap();
         }
-        admit_journals(dir.path()).unwrap();
-        admit_transactions(dir.path()).unwrap();
+        raise_layout_for_journals(dir.path()).unwrap();
+        raise_layout_for_transactions(dir.path()).unwrap();
         let text = fs::read_to_string(dir.path().join(META)).unwrap();
         assert!(text.starts_with("version=3\n"), "{text}");
         assert_eq!(DataDir::open(dir.path(), NODE).unwrap().epoch().0, 2);

@@ -7,7 +7,7 @@ use std::{fs, io};
 use super::error::{DataDirError, io_error};
 use super::files::sync_directory;
 use super::layout::{
-    LAYOUT_WITH_COMPANIONS, LAYOUT_WITH_EVICTION_HOLDS, LAYOUT_WITH_EVICTIONS,
+    LAYOUT_WITH_COMPANIONS, LAYOUT_WITH_EVICTION_SUSPENSION, LAYOUT_WITH_EVICTIONS,
     LAYOUT_WITH_JOURNALS, LAYOUT_WITH_MIRRORS, LAYOUT_WITH_TRANSACTIONS,
 };
 use super::meta::{META, Meta, write_meta};
@@ -20,7 +20,7 @@ static META_LOCK: Mutex<()> = Mutex::new(());
 ///
 /// # Errors
 /// `meta.properties` is corrupt, or an I/O error occurred.
-pub fn admit_transactions(directory: &Path) -> Result<(), DataDirError> {
+pub fn raise_layout_for_transactions(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_TRANSACTIONS)
 }
 
@@ -29,7 +29,7 @@ pub fn admit_transactions(directory: &Path) -> Result<(), DataDirError> {
 ///
 /// # Errors
 /// `meta.properties` is corrupt, or an I/O error occurred.
-pub fn admit_journals(directory: &Path) -> Result<(), DataDirError> {
+pub fn raise_layout_for_journals(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_JOURNALS)
 }
 
@@ -38,7 +38,7 @@ pub fn admit_journals(directory: &Path) -> Result<(), DataDirError> {
 ///
 /// # Errors
 /// `meta.properties` is corrupt, or an I/O error occurred.
-pub fn admit_companions(directory: &Path) -> Result<(), DataDirError> {
+pub fn raise_layout_for_companions(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_COMPANIONS)
 }
 
@@ -47,16 +47,16 @@ pub fn admit_companions(directory: &Path) -> Result<(), DataDirError> {
 ///
 /// # Errors
 /// `meta.properties` is corrupt, or an I/O error occurred.
-pub fn admit_evictions(directory: &Path) -> Result<(), DataDirError> {
+pub fn raise_layout_for_evictions(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_EVICTIONS)
 }
 
-/// Like [`admit_evictions`], and logs may also record that eviction is suspended.
+/// Like [`raise_layout_for_evictions`], and logs may also record that eviction is suspended.
 ///
 /// # Errors
 /// `meta.properties` is corrupt, or an I/O error occurred.
-pub fn admit_eviction_holds(directory: &Path) -> Result<(), DataDirError> {
-    raise_layout(directory, LAYOUT_WITH_EVICTION_HOLDS)
+pub fn raise_layout_for_eviction_suspension(directory: &Path) -> Result<(), DataDirError> {
+    raise_layout(directory, LAYOUT_WITH_EVICTION_SUSPENSION)
 }
 
 /// Durably raises the layout version of this process's data directory so that it may contain
@@ -64,7 +64,7 @@ pub fn admit_eviction_holds(directory: &Path) -> Result<(), DataDirError> {
 ///
 /// # Errors
 /// `meta.properties` is corrupt, or an I/O error occurred.
-pub fn admit_mirrors(directory: &Path) -> Result<(), DataDirError> {
+pub fn raise_layout_for_mirrors(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_MIRRORS)
 }
 

@@ -254,7 +254,7 @@ impl ConsumerGroup {
         for id in ids {
             self.remove_member(id, records);
         }
-        self.drop_unused_regexes(records);
+        self.remove_unused_regexes(records);
         self.bump_epoch(context.topics, records);
         if self.members.is_empty() {
             let epoch_record = self.target_epoch_record(self.epoch);

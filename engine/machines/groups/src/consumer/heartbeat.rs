@@ -177,7 +177,7 @@ impl ConsumerGroup {
             self.write(records, record);
         }
         if has_new_subscription {
-            self.drop_unused_regexes(records);
+            self.remove_unused_regexes(records);
             self.bump_epoch(context.topics, records);
             self.denials.forget(&id);
         }

@@ -133,7 +133,7 @@ impl ConsumerGroup {
     }
 
     /// Removes expressions that no member uses.
-    pub(super) fn drop_unused_regexes(&mut self, records: &mut Vec<GroupRecord>) {
+    pub(super) fn remove_unused_regexes(&mut self, records: &mut Vec<GroupRecord>) {
         let members = self.members.values();
         let used: BTreeSet<&String> = members
             .filter_map(|member| member.details.subscribed_regex.as_ref())

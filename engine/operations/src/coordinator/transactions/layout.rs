@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use millrace_config::data_dir::admit_transactions;
+use millrace_config::data_dir::raise_layout_for_transactions;
 use millrace_model::ErrorCode;
 use millrace_replication::Rejection;
 use millrace_runtime::blocking;
@@ -34,7 +34,7 @@ pub(super) async fn mark(shard: &Shard) -> Result<(), Rejection> {
         return Ok(());
     }
     let directory = shard.config().data_dir.clone();
-    let result = blocking(move || admit_transactions(&directory)).await;
+    let result = blocking(move || raise_layout_for_transactions(&directory)).await;
     result.map_err(|error| {
         millrace_log::error!(%error, "cannot enable transactions in the data directory");
         Rejection::new(ErrorCode::KafkaStorageError, error.to_string())

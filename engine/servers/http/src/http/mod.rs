@@ -6,7 +6,7 @@
 //! | `assets` | the console's static files |
 //! | `api` | the JSON API for the console and scripts |
 //! | `dev` | the endpoints of `millrace dev` |
-//! | `visitors` | the identity and permissions of a client |
+//! | `identity` | the identity and permissions of a client |
 //! | `logins` | authentication by password, token, session or certificate |
 //! | `locality` | whether a client is on the broker's own machine |
 //! | `console` | the console's state between requests |
@@ -20,12 +20,12 @@ mod api;
 mod assets;
 mod console;
 mod dev;
+mod identity;
 mod locality;
 mod logins;
 mod pages;
 mod samples;
 mod sessions;
-mod visitors;
 
 use std::net::TcpListener;
 use std::rc::Rc;
@@ -103,7 +103,7 @@ async fn reply(console: &Rc<Console>, dev: Option<&ShardRegistry>, request: Http
     if let Err(problem) = guard_result {
         return problem.as_text();
     }
-    match visitors::admit(console, &request).await {
+    match identity::admit(console, &request).await {
         Ok(_) => dev::respond(dev, &request).await,
         Err(rejection) => rejection,
     }

@@ -18,8 +18,8 @@ use millrace_shard::shard::mesh::Message;
 
 use super::assets::CONSOLE;
 use super::console::Console;
+use super::identity::{self, HttpClient};
 use super::lacks_tls;
-use super::visitors::{self, HttpClient};
 
 /// Time after which a shard that does not respond is considered stuck.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -120,7 +120,7 @@ pub(super) async fn respond(console: &Console, request: &HttpRequest) -> Reply {
     let is_public = is_probe(path) || handler == Some(Handler::Index);
     let admitted = match is_public {
         true => Ok(None),
-        false => visitors::admit(console, request).await,
+        false => identity::admit(console, request).await,
     };
     let client = match admitted {
         Ok(client) => client,
@@ -182,7 +182,7 @@ async fn admitted(console: &Console, request: &HttpRequest) -> Option<Option<Htt
     if !is_secured(&console.shard) || lacks_tls(&console.shard, request) {
         return None;
     }
-    visitors::admit(console, request).await.ok()
+    identity::admit(console, request).await.ok()
 }
 
 fn may_describe(shard: &Rc<Shard>, client: Option<&HttpClient>, topic: &str) -> bool {

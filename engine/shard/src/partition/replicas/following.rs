@@ -255,7 +255,7 @@ impl<I: Incoming> Reader<'_, I> {
         if let Some((partition, _)) = self.puller.in_session(log, session) {
             partition
                 .tier()
-                .hold_evictions(bytes.get(TierState::LEN) == Some(&1));
+                .set_eviction_suspended(bytes.get(TierState::LEN) == Some(&1));
             partition.tier().record_head(TierState::decode(tier));
             // The leader may not have compared this head with the store.
             partition

@@ -31,7 +31,12 @@ impl Tier<'_> {
         );
         let leader = replica.as_ref().and_then(Replica::as_leader);
         if tier.serial > 0 && leader.is_some_and(|it| it.has_verified(to, session)) {
-            stream.send_tier(self.partition.id, session, tier, self.holds_evictions());
+            stream.send_tier(
+                self.partition.id,
+                session,
+                tier,
+                self.is_eviction_suspended(),
+            );
         }
     }
 

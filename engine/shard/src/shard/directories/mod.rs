@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_config::data_dir::{
-    DirectoryIndex, DirectorySet, admit_eviction_holds, admit_evictions,
+    DirectoryIndex, DirectorySet, raise_layout_for_eviction_suspension, raise_layout_for_evictions,
 };
 use millrace_controller::FullFiles;
 use millrace_macros::boxed;
@@ -55,11 +55,11 @@ pub(super) struct DirectoriesState {
     /// report may need correcting.
     withdrawn: RefCell<BTreeSet<LogId>>,
     /// The number of consecutive failures to open each replicated log.
-    failed_openings: RefCell<std::collections::BTreeMap<LogId, u32>>,
+    open_failures: RefCell<std::collections::BTreeMap<LogId, u32>>,
     ticked: Notify,
     /// Whether the layout version is known to allow evictions.
     allows_evictions: Cell<bool>,
-    allows_eviction_holds: Cell<bool>,
+    allows_eviction_suspension: Cell<bool>,
 }
 
 impl DirectoriesState {
@@ -86,10 +86,10 @@ impl DirectoriesState {
             unassigned: RefCell::default(),
             detached: RefCell::default(),
             withdrawn: RefCell::default(),
-            failed_openings: RefCell::default(),
+            open_failures: RefCell::default(),
             ticked: Notify::default(),
             allows_evictions: Cell::new(false),
-            allows_eviction_holds: Cell::new(false),
+            allows_eviction_suspension: Cell::new(false),
         }
     }
 }
@@ -165,17 +165,20 @@ impl<'a> Directories<'a> {
         self.save_placement().await
     }
 
-    /// Durably raises the layout version so that segments may be evicted and, if `suspends_evictions`, logs
-    /// may record that eviction is suspended.
+    /// Durably raises the layout version so that segments may be evicted and, if
+    /// `suspends_evictions`, logs may record that eviction is suspended.
     #[boxed]
     pub async fn prepare_evictions(&self, suspends_evictions: bool) -> Result<(), Rejection> {
-        let (is_allowed, admit): (_, fn(&std::path::Path) -> _) = match suspends_evictions {
-            true => (&self.state().allows_eviction_holds, admit_eviction_holds),
-            false => (&self.state().allows_evictions, admit_evictions),
+        let (is_allowed, raise_layout): (_, fn(&std::path::Path) -> _) = match suspends_evictions {
+            true => (
+                &self.state().allows_eviction_suspension,
+                raise_layout_for_eviction_suspension,
+            ),
+            false => (&self.state().allows_evictions, raise_layout_for_evictions),
         };
         if !is_allowed.get() {
             let path = self.shard.config().data_dir.clone();
-            blocking(move || admit(&path))
+            blocking(move || raise_layout(&path))
                 .await
                 .map_err(storage_error)?;
             is_allowed.set(true);

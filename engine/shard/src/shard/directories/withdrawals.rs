@@ -25,7 +25,7 @@ const MAX_FAILED_OPENINGS: u32 = 2;
 impl Directories<'_> {
     /// Records the result of opening a log. A full disk is reported as a fault of the directory.
     pub(in crate::shard) fn record_opening(self, log: LogId, error: Option<&OpenError>) {
-        let mut failed = self.state().failed_openings.borrow_mut();
+        let mut failed = self.state().open_failures.borrow_mut();
         let count = failed.remove(&log).unwrap_or(0).saturating_add(1);
         if error.is_some_and(|OpenError::Disk(it)| !it.is_full())
             && self
@@ -57,7 +57,7 @@ impl Directories<'_> {
 /// Returns the partitions with a log that cannot be opened or needs a new leader epoch. They stay
 /// eligible while they are offline.
 pub(super) fn unable_to_lead(shard: &Shard) -> BTreeSet<LogId> {
-    let failed = shard.directories.failed_openings.borrow();
+    let failed = shard.directories.open_failures.borrow();
     let is_unable = |log: &&LogId| match shard.open_partition(**log) {
         Some(partition) => partition.awaits_new_epoch(),
         None => failed.get(*log) >= Some(&MAX_FAILED_OPENINGS),

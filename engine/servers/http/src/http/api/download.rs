@@ -16,7 +16,7 @@ use super::problem::Problem;
 use super::records::resolve_position;
 use super::{ApiResult, Request};
 use crate::http::console::Console;
-use crate::http::visitors::HttpClient;
+use crate::http::identity::HttpClient;
 
 /// A content type that browsers download instead of rendering.
 const OCTET_STREAM: &str = "application/octet-stream";

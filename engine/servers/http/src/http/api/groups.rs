@@ -24,7 +24,7 @@ use millrace_shard::shard::pace::{Pace, discard, offload};
 
 use super::problem::Problem;
 use super::{ApiResult, Request, cluster, json, queues, transactions};
-use crate::http::visitors::HttpClient;
+use crate::http::identity::HttpClient;
 
 /// Maximum age of the cached list of groups.
 const MAX_CACHE_AGE: Duration = Duration::from_secs(2);

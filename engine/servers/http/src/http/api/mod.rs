@@ -63,7 +63,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::console::Console;
-use super::visitors::HttpClient;
+use super::identity::HttpClient;
 pub(super) use connectors::ConnectWorker;
 pub(super) use groups::GroupCache;
 pub(super) use guards::{check_host, check_origin};

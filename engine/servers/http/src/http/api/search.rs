@@ -41,10 +41,10 @@ use super::records::{
 };
 use super::{ApiResult, Request};
 use crate::http::console::Console;
-use crate::http::visitors::HttpClient;
+use crate::http::identity::HttpClient;
 
 /// Maximum number of matches per search.
-const MAX_HITS: u64 = 500;
+const MAX_MATCHES: u64 = 500;
 
 /// Maximum log bytes read per search.
 const MAX_BYTES: u64 = 8 << 30;
@@ -211,7 +211,7 @@ impl Search {
         let is_timed_out = millrace_runtime::elapsed(self.started_at) >= MAX_TIME;
         let end_reason = match self.next_partition() {
             None => Some("all"),
-            Some(_) if self.progress.hits >= MAX_HITS => Some("hits"),
+            Some(_) if self.progress.hits >= MAX_MATCHES => Some("hits"),
             Some(_) if self.progress.bytes >= MAX_BYTES => Some("bytes"),
             Some(_) if is_timed_out => Some("time"),
             Some(_) => None,
@@ -220,7 +220,7 @@ impl Search {
             (None, Some(at)) => at,
             (reason, _) => return self.end(reason.unwrap_or("all")),
         };
-        let remaining_hits = usize::try_from(MAX_HITS - self.progress.hits).unwrap_or(0);
+        let remaining_hits = usize::try_from(MAX_MATCHES - self.progress.hits).unwrap_or(0);
         let stream = &mut self.stream;
         let requested = RecordRange {
             way: Direction::Back,

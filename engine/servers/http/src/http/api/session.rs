@@ -12,9 +12,9 @@ use serde::Deserialize;
 
 use super::problem::Problem;
 use super::{ApiResult, Request, body, json};
+use crate::http::identity::{HttpClient, is_restricted};
 use crate::http::logins::Login;
 use crate::http::sessions;
-use crate::http::visitors::{HttpClient, is_restricted};
 
 /// The mechanism name logged for console logins.
 const MECHANISM: &str = "Console";

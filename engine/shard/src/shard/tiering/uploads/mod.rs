@@ -97,11 +97,11 @@ impl<'a> Uploads<'a> {
         let shard = Weak::clone(&self.shard.weak_self);
         directory
             .storage()
-            .set_layout_upgrade(Rc::new(move |is_held| {
+            .set_layout_upgrade(Rc::new(move |is_suspended| {
                 let shard = shard.upgrade();
                 Box::pin(async move {
                     let shard = shard.ok_or_else(|| io::Error::other("the shard has stopped"))?;
-                    let raised = shard.directories().prepare_evictions(is_held).await;
+                    let raised = shard.directories().prepare_evictions(is_suspended).await;
                     raised.map_err(|rejection| io::Error::other(rejection.to_string()))
                 })
             }));

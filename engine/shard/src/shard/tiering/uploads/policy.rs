@@ -132,8 +132,8 @@ pub(super) fn idle_until(log: &PartitionLog) -> Option<Timestamp> {
         return None;
     }
     let has_backlog = settings.uploads() && head.end.max(log.log_start()) < log.accepted_end();
-    let is_held = settings.tiers() && log.holds_evictions();
-    match has_backlog || is_held || head.trash_since.is_some() || is_outdated(log, &head) {
+    let is_suspended = settings.tiers() && log.is_eviction_suspended();
+    match has_backlog || is_suspended || head.trash_since.is_some() || is_outdated(log, &head) {
         true => Some(IMMEDIATELY),
         false => expiry_due(log),
     }

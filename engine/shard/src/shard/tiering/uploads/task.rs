@@ -148,7 +148,7 @@ impl Uploader {
         };
         if partition.log().tier().has_records()
             && partition.log().settings().tiers()
-            && !partition.tier().holds_evictions()
+            && !partition.tier().is_eviction_suspended()
             && let Some(reason) = self.shard.tiering().store_rejection()
         {
             // An idle partition makes no request of its own that could fail.
@@ -210,9 +210,13 @@ impl Uploader {
             self.has_expired_objects = policy::expiry_due(log).is_some_and(|due| due < now);
         }
         // A hold outlasts a restart or a change of leader, and ends with a successful turn.
-        let is_held = partition.tier().holds_evictions() && log.settings().tiers();
+        let is_suspended = partition.tier().is_eviction_suspended() && log.settings().tiers();
         let needs_repair = self.progress.repair.get().is_some();
-        if is_held || needs_repair || self.has_expired_objects || self.is_head_outdated(partition) {
+        if is_suspended
+            || needs_repair
+            || self.has_expired_objects
+            || self.is_head_outdated(partition)
+        {
             return Some(IMMEDIATELY);
         }
         let grace = self.shard.tiering().settings().trash_grace;
@@ -235,12 +239,12 @@ impl Uploader {
         self.progress.failure.replace(result.clone().err());
         let Err(cause) = result else {
             self.backoff = Duration::ZERO;
-            partition.tier().hold_evictions(false);
+            partition.tier().set_eviction_suspended(false);
             return Next::Continue;
         };
         if matches!(cause, BacklogCause::Stopped(_)) {
             // The bucket may no longer have what the last known head names.
-            partition.tier().hold_evictions(true);
+            partition.tier().set_eviction_suspended(true);
             self.term = None;
         }
         self.shard.uploads().state().warn(partition, &cause);

@@ -38,10 +38,10 @@ impl Uploader {
         if is_off && !partition.log().settings().tiers() && !term.writer.draft().entries.is_empty()
         {
             // If tiering is switched on before the commit, the known head must permit no eviction.
-            partition.tier().hold_evictions(true);
+            partition.tier().set_eviction_suspended(true);
             partition
                 .log()
-                .persist_eviction_hold()
+                .persist_eviction_suspension()
                 .await
                 .map_err(log_failure)?;
             term.writer.restart_at(partition.log_start());
@@ -77,7 +77,7 @@ impl Uploader {
         };
         self.has_expired_objects = expired.is_err();
         term.writer.trim(bucket, partition.log_start()).await?;
-        if !self.backoff.is_zero() || partition.tier().holds_evictions() {
+        if !self.backoff.is_zero() || partition.tier().is_eviction_suspended() {
             // The head is small, so it tests the store before the log is read again. A hold ends
             // with this turn, so an emptied head cannot wait for the commit interval.
             self.commit(partition, bucket, term).await?;
