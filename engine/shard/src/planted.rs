@@ -10,6 +10,8 @@ millrace_model::planted_faults! {
     TakenBackCounts,
     /// Opening a replica's log is not retried after a failure.
     FailedOpeningForgotten,
+    /// A coordinator whose load has failed is not loaded again.
+    FailedLoadForgotten,
     /// The response to a proposal from an earlier leadership is applied to the current one.
     LateResponseApplied,
     /// A leader reports its log end offset before it is ready to lead.

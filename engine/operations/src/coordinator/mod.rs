@@ -48,6 +48,7 @@ use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::partition_name;
+use millrace_shard::planted::{Planted, is_planted};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
 
@@ -63,7 +64,7 @@ const LOAD_WAIT: Duration = Duration::from_secs(5);
 /// Retry delay for a load that failed because this broker was not the leader yet.
 const LOAD_BACKOFF: Duration = Duration::from_millis(20);
 
-/// How long the error of a failed load is cached before the next request retries.
+/// The pause before a failed load is repeated. Requests get its error meanwhile.
 const LOAD_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Delay before reloading a coordinator after a failed write. It doubles with each failure up to
@@ -209,13 +210,9 @@ impl<M: Machine> Coordinators<M> {
             let changed = self.changed.notified();
             match self.slots.borrow_mut().entry(log).or_insert(Slot::Unloaded) {
                 Slot::Loaded(coordinator) => return Ok(Rc::clone(coordinator)),
-                Slot::Failed(failure)
-                    if millrace_runtime::elapsed(failure.since) < LOAD_RETRY_DELAY =>
-                {
-                    return Err(failure.rejection.clone());
-                }
+                Slot::Failed(failure) => return Err(failure.rejection.clone()),
                 Slot::Loading => {}
-                slot @ (Slot::Unloaded | Slot::Failed(..)) => {
+                slot @ Slot::Unloaded => {
                     *slot = Slot::Loading;
                     self.begin_load(shard, log, LoadReason::First);
                 }
@@ -252,20 +249,39 @@ impl<M: Machine> Coordinators<M> {
                     let name = partition_name(&task_shard.metadata().name(log.topic), log);
                     let kind = M::KIND;
                     millrace_log::error!(partition = %name, refusal = %rejection, "{kind} cannot be loaded");
-                    let since = millrace_runtime::now();
                     Slot::Failed(FailedLoad {
                         rejection,
-                        since,
+                        since: millrace_runtime::now(),
                         epoch,
                     })
                 }
             };
+            let has_failed = matches!(slot, Slot::Failed(_));
             let coordinators = task_shard.coordinators::<M>();
             coordinators.slots.borrow_mut().insert(log, slot);
             coordinators.changed.notify();
             // Leadership may have changed during the load.
             coordinators.leadership_changed(&task_shard, log);
+            if has_failed && !is_planted(Planted::FailedLoadForgotten) {
+                coordinators.retry_load(&task_shard, log).await;
+            }
         });
+    }
+
+    /// Repeats a failed load after a pause. An abandoned transaction blocks consumers until its
+    /// coordinator aborts it, and no request may ever come.
+    async fn retry_load(&self, shard: &Rc<Shard>, log: LogId) {
+        let failed_since = || match self.slots.borrow().get(&log) {
+            Some(Slot::Failed(failure)) => Some(failure.since),
+            _ => None,
+        };
+        let Some(since) = failed_since() else { return };
+        sleep(LOAD_RETRY_DELAY).await;
+        // A later failure has its own task.
+        if failed_since() == Some(since) && shard.draining().raised().is_none() {
+            self.slots.borrow_mut().remove(&log);
+            self.leadership_changed(shard, log);
+        }
     }
 
     /// Loads or discards a coordinator after this broker gained or lost leadership of its log, or
@@ -278,7 +294,7 @@ impl<M: Machine> Coordinators<M> {
             Some(Slot::Loading) => return,
             Some(Slot::Loaded(coordinator)) if Some(coordinator.epoch()) == leading_epoch => return,
             Some(Slot::Loaded(coordinator)) => coordinator.discard(),
-            // A later request retries the load.
+            // The task of the failed load repeats it.
             Some(Slot::Failed(failure)) if failure.epoch == leading_epoch => return,
             Some(Slot::Unloaded | Slot::Failed(..)) | None => {}
         }
@@ -350,7 +366,7 @@ async fn preload<M: Machine>(shard: Rc<Shard>) {
     }
     coordinators.all_discovered.raise(());
     for log in logs {
-        // A failed load is logged, and the next request retries it.
+        // A failed load is logged and repeated.
         let _ = coordinators.get_or_load(&shard, log).await;
         sleep(STARTUP_LOAD_INTERVAL).await;
     }
@@ -363,8 +379,10 @@ async fn logs_on_disk(shard: &Rc<Shard>, topic: KnownTopic) -> Vec<LogId> {
     match shard.directories().logs().await {
         Ok(logs) => logs.into_iter().filter(is_local_leader).collect(),
         Err(error) => {
-            millrace_log::warn!(%error, "cannot preload coordinators; they will be loaded on demand");
-            Vec::new()
+            millrace_log::warn!(%error, "cannot list the used coordinators, so all are loaded");
+            let cluster = shard.metadata().cluster();
+            let logs = cluster.topic(topic.id).into_iter().flat_map(|it| it.logs());
+            logs.map(|(log, _)| log).filter(is_local_leader).collect()
         }
     }
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use millrace_engine::simulated::PROPOSAL;
@@ -22,6 +23,7 @@ use super::scripted::{LITTLE_MEMORY, ScriptedCluster, TIMEOUT};
 use super::topics::{code_of, produce_filler, ready_leader};
 
 const TOPIC: &str = "scripted";
+const TRANSACTIONAL_ID: &str = "transfer";
 
 fn start(settings: &str) -> ScriptedCluster {
     ScriptedCluster::start("scenario", 1, 3, 1, &format!("{LITTLE_MEMORY}\n{settings}"))
@@ -164,15 +166,18 @@ fn every_log_of_a_partition_waits_for_a_joining_follower() {
     assert!(grown >= 2, "{grown} logs have grown");
 }
 
-#[test]
-fn a_transaction_completes_only_when_its_marker_is_replicated() {
-    const ID: &str = "transfer";
-    let cluster = start("transaction.state.log.replication.factor = 1");
-    let mut coordinator = Coordinator::new(&cluster.client, CoordinatorType::Transactions, ID);
+/// Creates the topic with the coordinator as its leader, and writes a record in a transaction.
+/// Returns the producer, and the address and follower of that leader.
+fn begin_transaction(cluster: &ScriptedCluster) -> (ProducerStamp, SocketAddr, u32) {
+    let mut coordinator = Coordinator::new(
+        &cluster.client,
+        CoordinatorType::Transactions,
+        TRANSACTIONAL_ID,
+    );
     let (producer, address) = cluster.complete(async move {
         let request = InitProducerIdRequest {
-            transactional_id: Some(ID.to_owned()),
-            transaction_timeout_ms: 60_000,
+            transactional_id: Some(TRANSACTIONAL_ID.to_owned()),
+            transaction_timeout_ms: 20_000,
             producer_id: -1,
             producer_epoch: -1,
         };
@@ -189,7 +194,8 @@ fn a_transaction_completes_only_when_its_marker_is_replicated() {
         .id
         .0;
     let follower = leader % 3 + 1;
-    cluster.create(TOPIC, &[leader, follower], &[]);
+    let replicas = cluster.machines.len().min(2);
+    cluster.create(TOPIC, &[leader, follower][..replicas], &[]);
     let stamp = ProducerStamp {
         id: ProducerId(producer.producer_id),
         epoch: ProducerEpoch(producer.producer_epoch),
@@ -197,27 +203,80 @@ fn a_transaction_completes_only_when_its_marker_is_replicated() {
     };
     cluster.complete(retry(async move || {
         let mut request = one_record(None, Some(stamp));
-        request.transactional_id = Some(ID.to_owned());
-        let response = Link::connect(address, ID).await?.call(12, request).await?;
+        request.transactional_id = Some(TRANSACTIONAL_ID.to_owned());
+        let response = Link::connect(address, TRANSACTIONAL_ID)
+            .await?
+            .call(12, request)
+            .await?;
         (code_of(&response) == ErrorCode::None).then_some(())
     }));
+    (stamp, address, follower)
+}
 
+#[test]
+fn an_abandoned_transaction_is_aborted_after_a_disk_error_at_startup() {
+    let operations = [Operation::Open, Operation::Read, Operation::List];
+    for (operation, after) in operations
+        .into_iter()
+        .flat_map(|it| (0..16).map(move |n| (it, n)))
+    {
+        let cluster = ScriptedCluster::start("scenario", 1, 1, 1, LITTLE_MEMORY);
+        let (world, broker) = (&cluster.world, &cluster.machines[0]);
+        let (_, address, _) = begin_transaction(&cluster);
+        let kill = || broker.terminate(world, Termination::Kill, &mut fastrand::Rng::with_seed(1));
+        kill();
+        broker.disk().fail_at("/data/logs", operation, after);
+        broker.start(world);
+        world.run_for(Duration::from_secs(40));
+        // A log whose write has failed is read-only until a restart.
+        let needs_restart = broker.needs_restart(world).unwrap();
+        world.run_until(TIMEOUT, || needs_restart.has_result());
+        if needs_restart.take() == Some(true) {
+            kill();
+            broker.start(world);
+            world.run_for(Duration::from_secs(40));
+        }
+        let mut request = requests::list_offsets(TOPIC, [0], -1, -1);
+        request.isolation_level = 1;
+        let response = cluster.complete(async move {
+            Link::connect(address, TRANSACTIONAL_ID)
+                .await?
+                .call(7, request)
+                .await
+        });
+        let stable = &response.unwrap().topics[0].partitions[0];
+        assert_eq!(stable.offset, 2, "{operation:?} after {after}: {stable:?}");
+    }
+}
+
+#[test]
+fn a_transaction_completes_only_when_its_marker_is_replicated() {
+    let cluster = start("transaction.state.log.replication.factor = 1");
+    let (stamp, address, follower) = begin_transaction(&cluster);
     cluster.world.pause(ProcessId(follower));
     let commit = EndTxnRequest {
-        transactional_id: ID.to_owned(),
+        transactional_id: TRANSACTIONAL_ID.to_owned(),
         producer_id: stamp.id.0,
         producer_epoch: stamp.epoch.0,
         committed: true,
     };
-    let _commit =
-        cluster.spawn(async move { Link::connect(address, ID).await?.call(5, commit).await });
+    let _commit = cluster.spawn(async move {
+        Link::connect(address, TRANSACTIONAL_ID)
+            .await?
+            .call(5, commit)
+            .await
+    });
     let later_state = || {
         cluster.world.run_for(Duration::from_millis(200));
         let request = DescribeTransactionsRequest {
-            transactional_ids: vec![ID.to_owned()],
+            transactional_ids: vec![TRANSACTIONAL_ID.to_owned()],
         };
-        let response = cluster
-            .complete(async move { Link::connect(address, ID).await?.call(0, request).await });
+        let response = cluster.complete(async move {
+            Link::connect(address, TRANSACTIONAL_ID)
+                .await?
+                .call(0, request)
+                .await
+        });
         response
             .unwrap()
             .transaction_states
@@ -232,6 +291,7 @@ fn a_transaction_completes_only_when_its_marker_is_replicated() {
 millrace_testkit::detected_faults! { millrace_engine::planted:
     detects_memory_shared_by_followers_and_producers: SharedMemory by brokers_whose_producers_hold_all_memory_still_replicate_each_other;
     detects_missing_retry_of_replica_open: FailedOpeningForgotten by a_follower_opens_its_log_again_after_a_failure;
+    detects_missing_retry_of_coordinator_load: FailedLoadForgotten by an_abandoned_transaction_is_aborted_after_a_disk_error_at_startup;
     detects_end_offset_reported_by_follower: FollowerReportsEndOffset by a_named_leader_whose_log_has_failed_reports_no_end_offset;
     detects_joining_follower_counted_in_one_log: JoinCountedInOneLog by every_log_of_a_partition_waits_for_a_joining_follower;
     detects_marker_ack_before_commit: HastyMarker by a_transaction_completes_only_when_its_marker_is_replicated;
