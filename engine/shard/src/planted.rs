@@ -12,6 +12,8 @@ millrace_model::planted_faults! {
     FailedOpeningForgotten,
     /// A coordinator whose load has failed is not loaded again.
     FailedLoadForgotten,
+    /// A repair gives up on records after one temporary error.
+    RepairNotRetried,
     /// The response to a proposal from an earlier leadership is applied to the current one.
     LateResponseApplied,
     /// A leader reports its log end offset before it is ready to lead.

@@ -135,7 +135,7 @@ async fn write(
         batch: letters.build(),
     };
     match with_timeout(TIMEOUT, send(shard, letters)).await? {
-        Some(last) => resume_after(shard, queue, group, last).await,
+        Some(last) => resume_after(shard, queue, group, last).await?,
         None => {
             group.letter_sequence.set(sequence.plus(count));
             shard.metrics().add(Counter::ShareDeadLetters, count.into());
@@ -146,8 +146,13 @@ async fn write(
 }
 
 /// Finishes the pending records of the last batch, and continues its sequence.
-async fn resume_after(shard: &Shard, queue: &Queue, group: &Group, mut last: LastLetters) {
-    if is_planted(Planted::LastLettersIgnored) || is_outdated(shard, queue, &last).await {
+async fn resume_after(
+    shard: &Shard,
+    queue: &Queue,
+    group: &Group,
+    mut last: LastLetters,
+) -> Result<(), Rejection> {
+    if is_planted(Planted::LastLettersIgnored) || is_outdated(shard, queue, &last).await? {
         last.offsets.clear();
     }
     group.letter_sequence.set(Sequence(last.next_sequence));
@@ -158,24 +163,29 @@ async fn resume_after(shard: &Shard, queue: &Queue, group: &Group, mut last: Las
         // A replaced leader must not use the sequence of its successor. It cannot commit this write.
         state.rewrite_archiving();
     });
+    Ok(())
 }
 
 /// Returns whether the offsets of a batch may belong to other records since the log was truncated.
-async fn is_outdated(shard: &Shard, queue: &Queue, last: &LastLetters) -> bool {
+async fn is_outdated(shard: &Shard, queue: &Queue, last: &LastLetters) -> Result<bool, Rejection> {
     let partition = queue.partition();
     let Some(&offset) = last.offsets.last() else {
-        return false;
+        return Ok(false);
     };
     if offset < partition.log_start() || partition.reads_remotely(offset) {
-        return false;
+        return Ok(false);
     }
     if offset >= partition.log_end() {
-        return true;
+        return Ok(true);
     }
     let runs = read_frame(shard, partition, offset).await;
-    let batch = Batch::all(&runs.unwrap_or_default()).next();
+    let batch = Batch::all(&runs.map_err(unreadable)?).next();
     let appended = batch.and_then(|it| it.append_time(partition.id()));
-    appended.is_none_or(|it| it > last.timestamp)
+    Ok(appended.is_none_or(|it| it > last.timestamp))
+}
+
+fn unreadable(code: ErrorCode) -> Rejection {
+    Rejection::new(code, "the original record cannot be read")
 }
 
 async fn copy_records(
@@ -184,7 +194,6 @@ async fn copy_records(
     mut letters: Letters,
 ) -> Result<Letters, Rejection> {
     let (partition, mut time_slice) = (queue.partition(), millrace_net::TimeSlice::default());
-    let unreadable = |code| Rejection::new(code, "the original record cannot be read");
     while let Some(from) = letters.next_offset() {
         if from < partition.log_start() {
             letters.add_without_records(partition.log_start(), Some(Omission::Deleted));

@@ -25,7 +25,7 @@ use millrace_replication::partition::Proposal;
 use millrace_runtime::{Class, spawn};
 use millrace_storage::{ReadError, ReplicaSource};
 
-use super::{Partition, PartitionLog, RepairAction};
+use super::{Partition, PartitionLog, RepairAction, Sources};
 
 /// Skips the damaged parts of a log that `source` lacks too, and logs the lost offsets.
 #[boxed]
@@ -186,7 +186,7 @@ impl Partition {
             RepairAction::LeaveIsr | RepairAction::Withdraw => return,
             RepairAction::Skip if self.awaits_other_copy() => {}
             RepairAction::Skip => {
-                let sources = self.sources();
+                let sources = self.sources().map(Sources::for_skip);
                 skip_damage(self.name(), &self.log, sources.as_ref().map(|it| it as _)).await;
             }
             RepairAction::Copy => match self.cut_damage().await {

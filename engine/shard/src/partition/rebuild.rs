@@ -11,7 +11,7 @@ use std::time::Duration;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, Offset};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
-use millrace_storage::{CopyRequest, ReplicaSource, Replicas};
+use millrace_storage::{ChangeError, CopyRequest, ReplicaSource, Replicas};
 
 use super::other_copies::RESTART_TIMEOUT;
 use super::{Partition, RepairAction};
@@ -21,6 +21,12 @@ use crate::planted::{Planted, is_planted};
 /// The bounds of the pause between attempts, each of which reads a segment.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
+
+/// The total time for which a skip repeats failed reads. The log accepts no records meanwhile.
+const SKIP_RETRY_TIME: Duration = Duration::from_secs(30);
+
+/// The number of local disk errors after which a rebuild is repeated.
+const MAX_DISK_RETRIES: u32 = 3;
 
 /// The frames that a source sends, which are empty if it has lost them or never had them.
 /// `OFFSET_OUT_OF_RANGE` means that its log does not match the request, and `INVALID_REQUEST` comes
@@ -61,6 +67,8 @@ pub(crate) struct Sources {
     pub(crate) bucket_error: RefCell<Option<Rejection>>,
     /// Whether every other replica has responded that it lacks the same frame.
     is_lost: Cell<bool>,
+    /// The time that is left for repeating failed reads.
+    retry_time: Cell<Duration>,
 }
 
 impl ReplicaSource for Sources {
@@ -70,22 +78,17 @@ impl ReplicaSource for Sources {
         selection: Replicas,
     ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
         Box::pin(async move {
-            let mut is_lost = true;
-            for replica in self.replicas.of(self.log) {
-                match self.read_from(&replica, request.clone()).await {
-                    Some(frames) if frames.is_empty() => {}
-                    Some(frames) if replica.is_complete || selection == Replicas::Any => {
-                        return frames;
-                    }
-                    _ => is_lost = false,
+            loop {
+                let started_at = now();
+                let frames = self.read_once(request.clone(), selection).await;
+                if !frames.is_empty() || !self.should_retry() {
+                    return frames;
                 }
+                sleep(MIN_BACKOFF).await;
+                self.retry_time
+                    .update(|it| it.saturating_sub(elapsed(started_at)));
+                self.unreachable.take();
             }
-            match self.replicas.read_bucket(self.log, request).await {
-                Ok(frames) if !frames.is_empty() => return frames,
-                result => self.bucket_error.replace(result.err()),
-            };
-            self.is_lost.set(is_lost);
-            Vec::new()
         })
     }
 }
@@ -98,7 +101,43 @@ impl Sources {
             unreachable: RefCell::default(),
             bucket_error: RefCell::default(),
             is_lost: Cell::new(false),
+            retry_time: Cell::default(),
         }
+    }
+
+    /// Makes the sources repeat failed reads, because a skip gives up whatever it does not receive.
+    pub(crate) fn for_skip(self) -> Self {
+        self.retry_time.set(SKIP_RETRY_TIME);
+        self
+    }
+
+    fn should_retry(&self) -> bool {
+        !self.retry_time.get().is_zero()
+            && !is_planted(Planted::RepairNotRetried)
+            && (self.bucket_error.borrow().is_some()
+                || self
+                    .awaited(RepairAction::Skip)
+                    .iter()
+                    .any(|it| it.is_online))
+    }
+
+    async fn read_once(&self, request: CopyRequest, selection: Replicas) -> Vec<u8> {
+        let mut is_lost = true;
+        for replica in self.replicas.of(self.log) {
+            match self.read_from(&replica, request.clone()).await {
+                Some(frames) if frames.is_empty() => {}
+                Some(frames) if replica.is_complete || selection == Replicas::Any => {
+                    return frames;
+                }
+                _ => is_lost = false,
+            }
+        }
+        match self.replicas.read_bucket(self.log, request).await {
+            Ok(frames) if !frames.is_empty() => return frames,
+            result => self.bucket_error.replace(result.err()),
+        };
+        self.is_lost.set(is_lost);
+        Vec::new()
     }
 
     /// Returns `None` if the replica may have the frames but does not supply them.
@@ -188,6 +227,7 @@ impl Partition {
     /// Rebuilds the log until it is intact, or no replica can be expected to help.
     pub(super) async fn rebuild(&self) {
         let (started_at, mut backoff) = (now(), MIN_BACKOFF);
+        let mut disk_retries = 0;
         while let Some(sources) = self.sources().filter(|_| self.should_rebuild()) {
             let action = self.repair.action();
             match self.log.rebuild(&sources).await {
@@ -203,7 +243,18 @@ impl Partition {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    millrace_log::warn!(partition = self.name(), %error, "cannot rebuild a damaged segment")
+                    millrace_log::warn!(partition = self.name(), %error, "cannot rebuild a damaged segment");
+                    let may_be_temporary = matches!(error, ChangeError::Disk(it) if !it.is_full());
+                    if may_be_temporary
+                        && disk_retries < MAX_DISK_RETRIES
+                        && !is_planted(Planted::RepairNotRetried)
+                    {
+                        disk_retries += 1;
+                        self.settle();
+                        self.write();
+                        sleep(MIN_BACKOFF * disk_retries).await;
+                        continue;
+                    }
                 }
             }
             if action == RepairAction::Skip && !self.log.is_latched() {

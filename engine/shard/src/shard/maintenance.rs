@@ -364,9 +364,9 @@ pub(super) async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp
             .0
             .saturating_add(UNOPENED_CHECK_INTERVAL_MS),
     );
-    // The error is already logged.
+    // The error is already logged, and the next check tries again.
     let Ok(partition) = shard.replica(id).await else {
-        return latest_check;
+        return clock::timestamp();
     };
     shard.uploads().start(&partition);
     maintain(shard, &partition).await;

@@ -275,19 +275,28 @@ impl Partition {
         self.repair_if_damaged();
     }
 
-    /// Advances the log start offset in a separate task.
+    /// Advances the log start offset in a separate task, which retries after disk errors.
     pub fn advance_start(&self, to: Offset) {
         let Some(partition) = self.weak_self.upgrade() else {
             return;
         };
         let moving = async move {
+            let last_epoch = || partition.log.epoch_at(Offset(to.0.saturating_sub(1)));
+            let deleted_epoch = last_epoch();
             while let Err(error) = partition.set_log_start(to).await {
                 millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset");
-                let is_full = partition.log.latch_reason() == Some(Latch::Full);
-                if !is_full || partition.closed.raised().is_some() {
+                let may_be_temporary = match partition.log.latch_reason() {
+                    Some(latch) => latch == Latch::Full,
+                    None => matches!(error, ChangeError::Disk(_)),
+                };
+                if !may_be_temporary || partition.closed.raised().is_some() {
                     break;
                 }
                 sleep(TRUNCATION_RETRY_INTERVAL).await;
+                // After a truncation, these offsets may belong to other records.
+                if last_epoch() != deleted_epoch {
+                    break;
+                }
             }
         };
         let moving = named(Work::Retention.on(self.id), moving);

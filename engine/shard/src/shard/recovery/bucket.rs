@@ -34,7 +34,7 @@ pub(in crate::shard) async fn repair_only_replica(
     while log.has_damage() && matches!(log.rebuild(&sources).await, Ok(Some(_))) {}
     if log.has_damage() {
         sources.bucket_error.take().map_or(Ok(()), Err)?;
-        skip_damage(name, log, Some(&sources)).await;
+        skip_damage(name, log, Some(&sources.for_skip())).await;
     }
     Ok(())
 }

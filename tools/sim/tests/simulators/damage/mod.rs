@@ -4,6 +4,7 @@ mod matrix;
 #[cfg(debug_assertions)]
 mod scenarios;
 mod standalone;
+mod temporary_errors;
 
 use std::time::Duration;
 
