@@ -56,7 +56,8 @@ impl<D: Disk> Log<D> {
         self.skip_unavailable(suspects, None).await
     }
 
-    /// Like [`Log::skip_damage`], after copying all damaged frames that `source` has.
+    /// Like [`Log::skip_damage`], after copying all damaged frames that `source` has. Nothing is
+    /// skipped if it [fails temporarily](ReplicaSource::has_temporary_failure).
     ///
     /// # Errors
     /// Same as [`Log::skip_damage`].
@@ -100,6 +101,10 @@ impl<D: Disk> Log<D> {
                 }
                 self.end_truncation();
                 return Err(error.into());
+            }
+            if source.has_temporary_failure() {
+                self.load_rebuilt(&copied).await?;
+                return Ok(Vec::new());
             }
         }
         let repair_plan = RepairPlan {

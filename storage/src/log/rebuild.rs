@@ -27,6 +27,9 @@ pub trait ReplicaSource {
         request: CopyRequest,
         replicas: Replicas,
     ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>>;
+
+    /// Returns whether a read was empty because of a failure that is worth waiting out.
+    fn has_temporary_failure(&self) -> bool;
 }
 
 /// The replicas that may supply frames.
@@ -44,8 +47,15 @@ pub enum Replicas {
 pub(super) enum MissingFramePolicy {
     /// Leave the segment unchanged.
     Abort,
-    /// Copy the other frames. The caller skips the remaining damage.
+    /// Copy the other frames. The caller skips the remaining damage. A temporary failure of the
+    /// source aborts instead.
     LeaveGap,
+}
+
+impl MissingFramePolicy {
+    fn allows_gap(self, source: &dyn ReplicaSource) -> bool {
+        self == Self::LeaveGap && !source.has_temporary_failure()
+    }
 }
 
 impl<D: Disk> Log<D> {
@@ -73,22 +83,10 @@ impl<D: Disk> Log<D> {
         let rebuilt = self
             .rebuild_segments(source, MissingFramePolicy::Abort, &mut copied)
             .await;
+        let before = self.latch_reason();
+        self.load_rebuilt(&copied).await?;
         if copied.is_empty() {
-            self.end_truncation();
             return Ok(rebuilt.map(|()| None)?);
-        }
-        let (before, suspects) = (
-            self.latch_reason(),
-            self.shared.state.borrow().suspects.clone(),
-        );
-        if let Err(error) = self.rerun_recovery(None).await {
-            // The indexes in memory no longer describe the files.
-            self.fail(&error.to_string());
-            self.end_truncation();
-            return Err(error.into());
-        }
-        for base in suspects.into_iter().filter(|it| !copied.contains_key(it)) {
-            self.mark_suspect(base);
         }
         let offset = |latch| match latch {
             Some(Latch::Damaged { offset, .. }) => Some(offset),
@@ -96,6 +94,28 @@ impl<D: Disk> Log<D> {
         };
         let is_stuck = offset(self.latch_reason()).is_some_and(|it| Some(it) <= offset(before));
         Ok((!is_stuck).then(|| copied.values().sum()))
+    }
+
+    /// Ends a repair after which damage may remain, and loads the segments in `copied`.
+    pub(super) async fn load_rebuilt(
+        &self,
+        copied: &BTreeMap<Offset, u64>,
+    ) -> Result<(), DiskError> {
+        if copied.is_empty() {
+            self.end_truncation();
+            return Ok(());
+        }
+        let suspects = self.shared.state.borrow().suspects.clone();
+        if let Err(error) = self.rerun_recovery(None).await {
+            // The indexes in memory no longer describe the files.
+            self.fail(&error.to_string());
+            self.end_truncation();
+            return Err(error);
+        }
+        for base in suspects.into_iter().filter(|it| !copied.contains_key(it)) {
+            self.mark_suspect(base);
+        }
+        Ok(())
     }
 
     /// Rebuilds the damaged segments' files, and records the bytes copied for each. The caller must
@@ -114,19 +134,30 @@ impl<D: Disk> Log<D> {
             // The caller skips all damage, also beyond the place where recovery has stopped.
             damaged.extend(self.unreached_damage().await?);
         }
+        // If another segment defers the skip, recovery must not mistake an active segment that was
+        // cut short for a torn write. Its new file confirms the end.
+        let mut cut_short = None;
+        if let Some((&base, &end)) = damaged.last_key_value()
+            && policy == MissingFramePolicy::LeaveGap
+            && damaged.len() > 1
+            && end == self.accepted_end()
+            && self.end_of_last_file(base).await? < end
+        {
+            cut_short = Some(base);
+        }
         for (base, end) in damaged.into_iter().rev() {
             let temp_path = dir.join(clean_name(base));
             let file = self.create_temporary(&temp_path).await?;
             let built = SegmentBuilder::new(self, source, policy, file, base)
-                .build(end)
+                .build(end, cut_short == Some(base))
                 .await;
             let Ok(Some((first, bytes))) = built else {
                 // Recovery removes a file that remains.
                 let _ = disk.remove_file(&temp_path).await;
                 built?;
-                match policy {
-                    MissingFramePolicy::Abort => break,
-                    MissingFramePolicy::LeaveGap => continue,
+                match policy.allows_gap(source) {
+                    true => continue,
+                    false => break,
                 }
             };
             let is_last = self.is_latched() && self.segment_files().await?.last() == Some(&base);
@@ -273,7 +304,11 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
     }
 
     /// Returns the file's base offset and the bytes copied, or `None` if it is no improvement.
-    async fn build(mut self, end: Offset) -> Result<Option<(Offset, u64)>, DiskError> {
+    async fn build(
+        mut self,
+        end: Offset,
+        is_cut_short: bool,
+    ) -> Result<Option<(Offset, u64)>, DiskError> {
         let mut frames = self.log.intact_frames(self.base).await?;
         while let Some(frame) = frames.next().await? {
             let header = frame.header();
@@ -294,7 +329,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             .filter(|it| it.base_offset == end)
             .map(|it| it.leader_epoch);
         if !self.fill_to(end, following).await?
-            || self.policy == MissingFramePolicy::LeaveGap && self.copied == 0
+            || self.policy == MissingFramePolicy::LeaveGap && self.copied == 0 && !is_cut_short
         {
             return Ok(None);
         }
@@ -347,7 +382,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             if self.next == start {
                 self.rewriter.leave_gap();
                 self.next = end;
-                return Ok(self.policy == MissingFramePolicy::LeaveGap);
+                return Ok(self.policy.allows_gap(self.source));
             }
         }
         Ok(true)

@@ -1,16 +1,18 @@
 //! Repairs a log from another replica's frames.
 
+use std::cell::Cell;
+use std::path::Path;
 use std::pin::Pin;
 
 use millrace_model::{LeaderEpoch, Offset};
-use millrace_storage::disk::Disk;
+use millrace_storage::disk::{Disk, Durability, File, OpenMode};
 use millrace_storage::{CopyRequest, ReplicaRun, ReplicaSource, Replicas};
 
-use crate::damage::{MemoryLog, check, magic_position, segments, skip};
+use crate::damage::{MemoryLog, OFFSETS_PER_FRAME, check, magic_position, segments, skip};
 use crate::support::{ID, Machine, now, small};
 
 const FRAMES: u64 = 100;
-const END: u64 = FRAMES * crate::damage::OFFSETS_PER_FRAME;
+const END: u64 = FRAMES * OFFSETS_PER_FRAME;
 
 struct Source(MemoryLog);
 
@@ -21,6 +23,37 @@ impl ReplicaSource for Source {
         _: Replicas,
     ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
         Box::pin(async move { self.0.read_copy(&request).await.unwrap() })
+    }
+
+    fn has_temporary_failure(&self) -> bool {
+        false
+    }
+}
+
+/// A replica that has only the frames below `end`, and fails after a number of reads.
+struct FailingSource {
+    log: MemoryLog,
+    end: Offset,
+    remaining_reads: Cell<i32>,
+}
+
+impl ReplicaSource for FailingSource {
+    fn read(
+        &self,
+        request: CopyRequest,
+        _: Replicas,
+    ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
+        self.remaining_reads.update(|it| it - 1);
+        Box::pin(async move {
+            match self.has_temporary_failure() || request.offsets.start >= self.end {
+                true => Vec::new(),
+                false => self.log.read_copy(&request).await.unwrap(),
+            }
+        })
+    }
+
+    fn has_temporary_failure(&self) -> bool {
+        self.remaining_reads.get() < 0
     }
 }
 
@@ -145,5 +178,51 @@ fn a_crash_at_any_point_of_a_rebuild_loses_nothing() {
         if matches!(finished, Ok(Some(_))) {
             return assert!(point > 20);
         }
+    }
+}
+
+#[test]
+fn a_skip_whose_source_fails_at_any_read_loses_only_what_the_source_lacks() {
+    let (_other, source_log) = filled(0, 1);
+    for (kept_frames, reads) in (0..2).flat_map(|kept| (0..5).map(move |reads| (kept, reads))) {
+        let (mut machine, log) = filled(1, 1);
+        machine.fill(&log, 3);
+        let (log, _) = machine.restart();
+        let end = log.accepted_end();
+        let files = segments(&machine);
+        let base =
+            |path: &Path| Offset(path.file_stem().unwrap().to_str().unwrap().parse().unwrap());
+        let (active, disk) = (files.last().unwrap().0.clone(), machine.disk.clone());
+        let first_lost = base(&active).plus(kept_frames * OFFSETS_PER_FRAME);
+        let len = magic_position(&machine, &active, b"MRF1", kept_frames as usize);
+        flip(&machine, 2, 1);
+        remove_first_segment(&machine);
+        let (reader, flipped) = (log.clone(), base(&files[2].0));
+        machine.run(async move {
+            disk.open(&active, OpenMode::Write(Durability::OnSync))
+                .await
+                .unwrap()
+                .truncate(len)
+                .await
+                .unwrap();
+            reader.scrub(flipped, 128 << 10).await.unwrap_err();
+        });
+        for reads in [reads, i32::MAX] {
+            let source = FailingSource {
+                log: source_log.clone(),
+                end: first_lost,
+                remaining_reads: reads.into(),
+            };
+            let log = log.clone();
+            machine.run(async move {
+                log.skip_unavailable(&[], Some(&source)).await.unwrap();
+                assert_eq!(log.has_damage(), source.has_temporary_failure());
+            });
+        }
+        let lost = log.lost();
+        let ranges: Vec<_> = lost.iter().map(|it| (it.from, it.to)).collect();
+        assert_eq!(ranges, [(first_lost, end)], "{reads} reads");
+        assert_eq!(log.accepted_end(), end);
+        check(&machine, &log, &lost, end.0);
     }
 }

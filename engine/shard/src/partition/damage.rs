@@ -25,7 +25,7 @@ use millrace_replication::partition::Proposal;
 use millrace_runtime::{Class, spawn};
 use millrace_storage::{ReadError, ReplicaSource};
 
-use super::{Partition, PartitionLog, RepairAction, Sources};
+use super::{Partition, PartitionLog, RepairAction};
 
 /// Skips the damaged parts of a log that `source` lacks too, and logs the lost offsets.
 #[boxed]
@@ -107,8 +107,10 @@ impl Partition {
             return;
         };
         let task = async move {
-            partition.repair_damage().await;
-            partition.repair.end();
+            match partition.repair_damage().await {
+                true => partition.repair.end(),
+                false => partition.continue_repair(),
+            }
         };
         let task = named(Work::OpenLog.on(self.id), task);
         spawn(Class::CatchUp, task).detach();
@@ -120,14 +122,19 @@ impl Partition {
         };
         let rebuilding = async move {
             partition.rebuild().await;
-            partition.repair.end();
-            partition.repair_if_damaged();
-            partition.record_problem();
-            partition.settle();
-            partition.write();
-            partition.queue_if_journaled();
+            partition.continue_repair();
         };
         spawn(Class::CatchUp, named(Work::OpenLog.on(self.id), rebuilding)).detach();
+    }
+
+    /// Ends the running step of a repair, and starts the next one if damage remains.
+    fn continue_repair(&self) {
+        self.repair.end();
+        self.repair_if_damaged();
+        self.record_problem();
+        self.settle();
+        self.write();
+        self.queue_if_journaled();
     }
 
     /// Resumes a failed replica whose damage has since been rebuilt or truncated.
@@ -141,7 +148,7 @@ impl Partition {
     }
 
     /// Returns whether skipping is deferred because an out-of-sync replica may have the records.
-    fn awaits_other_copy(&self) -> bool {
+    pub(super) fn awaits_other_copy(&self) -> bool {
         let is_lost = self.repair.failed_rebuild.get().is_some() && self.repair.is_lost.get();
         self.repair.action() == RepairAction::Skip
             && !is_lost
@@ -181,13 +188,14 @@ impl Partition {
         self.repair_if_damaged();
     }
 
-    async fn repair_damage(&self) {
+    /// Returns `false` if the repair action must be chosen again.
+    async fn repair_damage(&self) -> bool {
         match self.repair.action() {
-            RepairAction::LeaveIsr | RepairAction::Withdraw => return,
-            RepairAction::Skip if self.awaits_other_copy() => {}
+            RepairAction::LeaveIsr | RepairAction::Withdraw => return true,
             RepairAction::Skip => {
-                let sources = self.sources().map(Sources::for_skip);
-                skip_damage(self.name(), &self.log, sources.as_ref().map(|it| it as _)).await;
+                if !self.skip_unavailable().await {
+                    return false;
+                }
             }
             RepairAction::Copy => match self.cut_damage().await {
                 Ok(()) => millrace_log::warn!(
@@ -210,6 +218,7 @@ impl Partition {
         self.record_problem();
         self.settle();
         self.write();
+        true
     }
 
     /// Handles a read error and returns the error code for the reader.

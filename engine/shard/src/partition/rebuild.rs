@@ -1,12 +1,13 @@
 //! Copies the damaged ranges of a log from the other replicas, whatever their role, or the bucket.
 //!
-//! This removes nothing, so it precedes the repair actions of [`super::damage`], which truncate or skip.
+//! A rebuild removes nothing, so it precedes the repair actions of [`super::damage`], which truncate or
+//! skip. It stops at the first range that no source has, so a skip copies the remaining ones.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, Offset};
 use millrace_replication::Rejection;
@@ -14,16 +15,13 @@ use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{ChangeError, CopyRequest, ReplicaSource, Replicas};
 
 use super::other_copies::RESTART_TIMEOUT;
-use super::{Partition, RepairAction};
+use super::{Partition, RepairAction, skip_damage};
 use crate::metrics::Counter;
 use crate::planted::{Planted, is_planted};
 
 /// The bounds of the pause between attempts, each of which reads a segment.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-
-/// The total time for which a skip repeats failed reads. The log accepts no records meanwhile.
-const SKIP_RETRY_TIME: Duration = Duration::from_secs(30);
 
 /// The number of local disk errors after which a rebuild is repeated.
 const MAX_DISK_RETRIES: u32 = 3;
@@ -57,6 +55,31 @@ pub(crate) struct OtherReplica {
     pub(crate) is_online: bool,
 }
 
+/// The offset and time of each replica's first failed read, across the attempts of a repair.
+#[derive(Default)]
+pub(super) struct Outages(RefCell<BTreeMap<BrokerId, (Offset, Instant)>>);
+
+impl Outages {
+    fn record_failure(&self, broker: BrokerId, offset: Offset) {
+        self.0.borrow_mut().entry(broker).or_insert((offset, now()));
+    }
+
+    /// Only the read that began an outage ends it. Otherwise a replica that always fails for one
+    /// range would never time out.
+    fn record_success(&self, broker: BrokerId, offset: Offset) {
+        self.0
+            .borrow_mut()
+            .retain(|id, (failed, _)| (*id, *failed) != (broker, offset));
+    }
+
+    fn has_timed_out(&self, broker: BrokerId) -> bool {
+        self.0
+            .borrow()
+            .get(&broker)
+            .is_some_and(|(_, since)| elapsed(*since) >= RESTART_TIMEOUT)
+    }
+}
+
 /// The sources of one attempt.
 pub(crate) struct Sources {
     replicas: Rc<dyn OtherReplicas>,
@@ -67,8 +90,9 @@ pub(crate) struct Sources {
     pub(crate) bucket_error: RefCell<Option<Rejection>>,
     /// Whether every other replica has responded that it lacks the same frame.
     is_lost: Cell<bool>,
-    /// The time that is left for repeating failed reads.
-    retry_time: Cell<Duration>,
+    outages: Rc<Outages>,
+    /// Whether a read was empty while a source that a skip waits for did not respond.
+    has_temporary_failure: Cell<bool>,
 }
 
 impl ReplicaSource for Sources {
@@ -77,19 +101,11 @@ impl ReplicaSource for Sources {
         request: CopyRequest,
         selection: Replicas,
     ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
-        Box::pin(async move {
-            loop {
-                let started_at = now();
-                let frames = self.read_once(request.clone(), selection).await;
-                if !frames.is_empty() || !self.should_retry() {
-                    return frames;
-                }
-                sleep(MIN_BACKOFF).await;
-                self.retry_time
-                    .update(|it| it.saturating_sub(elapsed(started_at)));
-                self.unreachable.take();
-            }
-        })
+        Box::pin(self.read_any(request, selection))
+    }
+
+    fn has_temporary_failure(&self) -> bool {
+        self.has_temporary_failure.get() && !is_planted(Planted::RepairNotRetried)
     }
 }
 
@@ -101,27 +117,12 @@ impl Sources {
             unreachable: RefCell::default(),
             bucket_error: RefCell::default(),
             is_lost: Cell::new(false),
-            retry_time: Cell::default(),
+            outages: Rc::default(),
+            has_temporary_failure: Cell::new(false),
         }
     }
 
-    /// Makes the sources repeat failed reads, because a skip gives up whatever it does not receive.
-    pub(crate) fn for_skip(self) -> Self {
-        self.retry_time.set(SKIP_RETRY_TIME);
-        self
-    }
-
-    fn should_retry(&self) -> bool {
-        !self.retry_time.get().is_zero()
-            && !is_planted(Planted::RepairNotRetried)
-            && (self.bucket_error.borrow().is_some()
-                || self
-                    .awaited(RepairAction::Skip)
-                    .iter()
-                    .any(|it| it.is_online))
-    }
-
-    async fn read_once(&self, request: CopyRequest, selection: Replicas) -> Vec<u8> {
+    async fn read_any(&self, request: CopyRequest, selection: Replicas) -> Vec<u8> {
         let mut is_lost = true;
         for replica in self.replicas.of(self.log) {
             match self.read_from(&replica, request.clone()).await {
@@ -134,23 +135,32 @@ impl Sources {
         }
         match self.replicas.read_bucket(self.log, request).await {
             Ok(frames) if !frames.is_empty() => return frames,
-            result => self.bucket_error.replace(result.err()),
-        };
+            Ok(_) => {}
+            Err(error) => *self.bucket_error.borrow_mut() = Some(error),
+        }
+        if self.awaits_bucket(RepairAction::Skip) || !self.awaited(RepairAction::Skip).is_empty() {
+            self.has_temporary_failure.set(true);
+        }
         self.is_lost.set(is_lost);
         Vec::new()
     }
 
     /// Returns `None` if the replica may have the frames but does not supply them.
     async fn read_from(&self, replica: &OtherReplica, request: CopyRequest) -> Option<Vec<u8>> {
+        let offset = request.offsets.start;
         if replica.is_online && !self.unreachable.borrow().contains(&replica.broker) {
             let response = self.replicas.read(replica.broker, self.log, request).await;
             match response.map_err(|it| it.code) {
-                Ok(frames) => return Some(frames),
+                Ok(frames) => {
+                    self.outages.record_success(replica.broker, offset);
+                    return Some(frames);
+                }
                 Err(ErrorCode::InvalidRequest | ErrorCode::OffsetOutOfRange) => return None,
                 Err(_) => {}
             }
         }
         self.unreachable.borrow_mut().insert(replica.broker);
+        self.outages.record_failure(replica.broker, offset);
         None
     }
 
@@ -163,18 +173,26 @@ impl Sources {
                 RepairAction::Copy | RepairAction::Withdraw => it.is_leader,
                 RepairAction::LeaveIsr => true,
             };
-            is_awaited && self.unreachable.borrow().contains(&it.broker)
+            is_awaited
+                && self.unreachable.borrow().contains(&it.broker)
+                && !self.outages.has_timed_out(it.broker)
         });
         awaited
+    }
+
+    fn awaits_bucket(&self, action: RepairAction) -> bool {
+        action == RepairAction::Skip && self.bucket_error.borrow().is_some()
     }
 }
 
 impl Partition {
-    pub(super) fn sources(&self) -> Option<Sources> {
+    fn sources(&self) -> Option<Sources> {
         let replicas = Rc::clone(self.context.other_replicas.get()?);
         let has_sources = !self.is_only_replica() || self.log.settings().tiers();
-        (has_sources && !is_planted(Planted::DamageNotRebuilt))
-            .then(|| Sources::new(replicas, self.id))
+        (has_sources && !is_planted(Planted::DamageNotRebuilt)).then(|| Sources {
+            outages: Rc::clone(&self.repair.outages),
+            ..Sources::new(replicas, self.id)
+        })
     }
 
     /// Returns whether the leader has this log's record at `offset`, or `None` if it cannot be
@@ -206,16 +224,19 @@ impl Partition {
         }
     }
 
-    /// Returns whether to try the other replicas now. A leader with a successor resigns first, so
-    /// that producers do not wait for the repair.
+    /// Returns whether to try the other replicas now.
     pub(super) fn should_rebuild(&self) -> bool {
+        let action = self.repair.action();
+        self.needs_repair(action)
+            && self.repair.failed_rebuild.get() != Some(action)
+            && self.may_copy()
+    }
+
+    /// A leader with a successor resigns first, so that producers do not wait for the repair.
+    fn may_copy(&self) -> bool {
         let will_resign =
             self.role.is_assigned_leader() && self.repair.action() != RepairAction::Skip;
-        self.log.has_damage()
-            && !will_resign
-            && self.repair.failed_rebuild.get() != Some(self.repair.action())
-            && self.closed.raised().is_none()
-            && self.sources().is_some()
+        !will_resign && self.sources().is_some()
     }
 
     /// Returns whether recovery has stopped at damage that another replica may still repair. The
@@ -228,6 +249,7 @@ impl Partition {
     pub(super) async fn rebuild(&self) {
         let (started_at, mut backoff) = (now(), MIN_BACKOFF);
         let mut disk_retries = 0;
+        self.repair.outages.0.take();
         while let Some(sources) = self.sources().filter(|_| self.should_rebuild()) {
             let action = self.repair.action();
             match self.log.rebuild(&sources).await {
@@ -257,29 +279,95 @@ impl Partition {
                     }
                 }
             }
-            if action == RepairAction::Skip && !self.log.is_latched() {
-                // The intact records are served meanwhile.
-                self.restart_after_repair();
-            }
-            self.settle();
-            self.write();
-            let failed_at = now();
-            while self.should_rebuild() && self.repair.action() == action {
-                let awaited = sources.awaited(action);
-                let awaits_bucket =
-                    action == RepairAction::Skip && sources.bucket_error.borrow().is_some();
-                if awaited.is_empty() && !awaits_bucket || elapsed(started_at) >= RESTART_TIMEOUT {
-                    self.repair.is_lost.set(sources.is_lost.get());
-                    return self.repair.failed_rebuild.set(Some(action));
-                }
-                if elapsed(failed_at) >= backoff
-                    && (awaits_bucket || awaited.iter().any(|it| it.is_online))
-                {
-                    break;
-                }
-                sleep(MIN_BACKOFF).await;
+            let remaining = RESTART_TIMEOUT.saturating_sub(elapsed(started_at));
+            if !self
+                .wait_for_sources(&sources, action, backoff, remaining)
+                .await
+            {
+                self.repair.is_lost.set(sources.is_lost.get());
+                return self.repair.failed_rebuild.set(Some(action));
             }
             backoff = MAX_BACKOFF.min(backoff * 2);
         }
+    }
+
+    /// Skips the damage that no source has, and starts over if a source fails meanwhile. Returns
+    /// `false` if the skip no longer applies after such a wait.
+    pub(super) async fn skip_unavailable(&self) -> bool {
+        let mut backoff = MIN_BACKOFF;
+        while self.needs_repair(RepairAction::Skip) && !self.awaits_other_copy() {
+            let sources = self.sources();
+            skip_damage(self.name(), &self.log, sources.as_ref().map(|it| it as _)).await;
+            let Some(sources) = sources.filter(Sources::has_temporary_failure) else {
+                return true;
+            };
+            if backoff == MIN_BACKOFF {
+                millrace_log::warn!(
+                    partition = self.name(),
+                    "corrupt records are not skipped yet, because a replica or the object store that may have them does not respond"
+                );
+            }
+            // Each replica times out on its own, and the bucket never does.
+            self.wait_for_sources(&sources, RepairAction::Skip, backoff, Duration::MAX)
+                .await;
+            backoff = MAX_BACKOFF.min(backoff * 2);
+        }
+        false
+    }
+
+    fn needs_repair(&self, action: RepairAction) -> bool {
+        self.log.has_damage() && self.repair.action() == action && self.closed.raised().is_none()
+    }
+
+    /// Waits until a source that failed may respond, or `action` no longer applies. Returns `false`
+    /// after `timeout`, or if no source is worth waiting for.
+    async fn wait_for_sources(
+        &self,
+        sources: &Sources,
+        action: RepairAction,
+        backoff: Duration,
+        timeout: Duration,
+    ) -> bool {
+        if action == RepairAction::Skip && !self.log.is_latched() {
+            // The intact records are served meanwhile.
+            self.restart_after_repair();
+        }
+        self.settle();
+        self.write();
+        let failed_at = now();
+        while self.needs_repair(action) && self.may_copy() {
+            let (awaited, awaits_bucket) = (sources.awaited(action), sources.awaits_bucket(action));
+            if awaited.is_empty() && !awaits_bucket || elapsed(failed_at) >= timeout {
+                return false;
+            }
+            if elapsed(failed_at) >= backoff
+                && (awaits_bucket || awaited.iter().any(|it| it.is_online))
+            {
+                break;
+            }
+            sleep(MIN_BACKOFF).await;
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_outage_lasts_until_its_failed_read_succeeds() {
+        let (first, second) = (BrokerId(1), BrokerId(2));
+        let since = now().checked_sub(RESTART_TIMEOUT).unwrap();
+        let outages = Outages(RefCell::new([(first, (Offset(10), since))].into()));
+        outages.record_failure(second, Offset(10));
+        assert!(!outages.has_timed_out(second));
+        outages.record_success(second, Offset(10));
+        outages.record_success(first, Offset(0));
+        outages.record_failure(first, Offset(10));
+        assert!(outages.has_timed_out(first));
+        outages.record_success(first, Offset(10));
+        outages.record_failure(first, Offset(20));
+        assert!(!outages.has_timed_out(first));
     }
 }

@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use millrace_model::BrokerId;
 use millrace_replication::cluster;
@@ -10,6 +11,7 @@ use millrace_replication::partition::Assignment;
 
 use super::handover::Handover;
 use super::other_copies::OtherCopies;
+use super::rebuild::Outages;
 
 /// The repair that applies to a replica if its log is damaged, and whether it is in progress.
 pub(super) struct RepairState {
@@ -20,6 +22,7 @@ pub(super) struct RepairState {
     pub(super) failed_rebuild: Cell<Option<RepairAction>>,
     /// Whether all of them responded then, so that none is worth waiting for.
     pub(super) is_lost: Cell<bool>,
+    pub(super) outages: Rc<Outages>,
     other_copies: RefCell<OtherCopies>,
     pub(super) handover: RefCell<Handover>,
 }
@@ -31,6 +34,7 @@ impl RepairState {
             is_running: Cell::new(false),
             failed_rebuild: Cell::new(None),
             is_lost: Cell::new(false),
+            outages: Rc::default(),
             other_copies: RefCell::default(),
             handover: RefCell::default(),
         }

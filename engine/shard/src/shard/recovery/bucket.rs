@@ -32,11 +32,14 @@ pub(in crate::shard) async fn repair_only_replica(
     // A rebuild also separates a damaged compacted segment from the leftovers that it overlaps.
     let sources = Sources::new(Rc::new(PeerReplicas(Rc::downgrade(shard))), log.id());
     while log.has_damage() && matches!(log.rebuild(&sources).await, Ok(Some(_))) {}
-    if log.has_damage() {
-        sources.bucket_error.take().map_or(Ok(()), Err)?;
-        skip_damage(name, log, Some(&sources.for_skip())).await;
+    if log.has_damage() && sources.bucket_error.borrow().is_none() {
+        skip_damage(name, log, Some(&sources)).await;
     }
-    Ok(())
+    sources
+        .bucket_error
+        .take()
+        .filter(|_| log.has_damage())
+        .map_or(Ok(()), Err)
 }
 
 /// Returns an object's frames from the one with the first requested offset, or none.

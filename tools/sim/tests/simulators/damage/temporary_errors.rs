@@ -72,6 +72,22 @@ fn a_skip_keeps_the_records_of_a_bucket_that_rejects_some_requests() {
 }
 
 #[test]
+fn a_skip_waits_for_a_long_bucket_outage_and_accepts_records_meanwhile() {
+    let script = uploaded_log(1);
+    script.bucket().set_faults(outage());
+    // The log would write its last block again from memory.
+    (1..20).for_each(|it| assert_eq!(script.produce(40 * it..40 * it + 40), 40 * it));
+    script.advance(Duration::from_secs(2));
+    damage(&script, Damage::Flipped(0));
+    // This exceeds the times that a rebuild and a skip wait for a replica.
+    script.advance(Duration::from_secs(630));
+    assert_eq!(script.produce(800..810), 800);
+    script.bucket().set_faults(healthy());
+    script.advance(Duration::from_secs(30));
+    assert_eq!(script.read(1, 0..810), Vec::from_iter(0..810));
+}
+
+#[test]
 fn a_follower_deletes_records_after_a_failed_attempt() {
     let script = Script::start(1, &[1, 2, 3], &[("remote.storage.enable", "false")]);
     script.produce(0..10);
@@ -86,5 +102,6 @@ fn a_follower_deletes_records_after_a_failed_attempt() {
 
 millrace_testkit::detected_faults! { millrace_engine::planted:
     detects_missing_retry_of_a_rebuild: RepairNotRetried by an_unreadable_block_is_replaced_after_a_failed_attempt;
+    detects_a_skip_during_an_outage: RepairNotRetried by a_skip_waits_for_a_long_bucket_outage_and_accepts_records_meanwhile;
     detects_missing_retry_in_a_skip: RepairNotRetried by a_skip_keeps_the_records_of_a_bucket_that_rejects_some_requests;
 }
