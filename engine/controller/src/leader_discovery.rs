@@ -2,17 +2,17 @@
 //!
 //! This is needed by a joining broker, which the quorum does not know yet, and by a broker whose
 //! log is outdated because it was unregistered or its membership changed while it was down.
-//! Candidates come from the configuration, the log and earlier responses. One live broker of the
+//! Brokers are known from the configuration, the log and earlier responses. One live broker of the
 //! cluster is enough: it returns the leader and all broker addresses.
 //!
-//! The broker first compares metadata with the candidate, so that it does not join another cluster
+//! The broker first compares metadata with the peer, so that it does not join another cluster
 //! with the same ID ([`super::foundings`]).
 //!
 //! A quorum member waits before it queries, because the quorum normally announces the next leader.
 //! It also queries if it receives messages from a leader that it cannot reach: the leader may have
 //! joined or moved while this broker was down, and then only other brokers know its address.
 //!
-//! If other brokers keep naming this broker as the leader although it is not, another process is
+//! If other brokers keep reporting this broker as the leader although it is not, another process is
 //! using the same broker ID. That process is the leader, so it cannot be asked to reject the
 //! duplicate registration.
 
@@ -36,7 +36,7 @@ const LEADER_WAIT_MS: u64 = 2_000;
 /// Interval between queries.
 const QUERY_INTERVAL_MS: u64 = 100;
 
-/// Time for which peers must name this broker as the leader before it assumes a duplicate broker
+/// Time for which peers must report this broker as the leader before it assumes a duplicate broker
 /// ID. After a restart, peers may do so until the next election.
 const DUPLICATE_ID_TIMEOUT_MS: u64 = 1_000;
 
@@ -165,7 +165,7 @@ impl Core {
         true
     }
 
-    /// Reports a duplicate broker ID if peers keep naming this broker as the leader.
+    /// Reports a duplicate broker ID if peers keep reporting this broker as the leader.
     fn record_reported_as_leader(&mut self, now: Timestamp, is_reported_as_leader: bool) {
         if !is_reported_as_leader {
             self.leader_discovery.reported_as_leader_since = None;

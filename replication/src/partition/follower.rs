@@ -112,7 +112,7 @@ impl Follower {
         if is_planted(Planted::TruncateToHighWatermark) && follower.high_watermark > ends.start {
             follower.start_truncation(Effect::Truncate(follower.high_watermark), effects);
         }
-        follower.subscribe_if_log_is_idle(now, effects);
+        follower.subscribe_if_log_is_durable(now, effects);
         follower
     }
 
@@ -139,7 +139,7 @@ impl Follower {
                 if self.is_subscribed() {
                     self.unsubscribe(effects);
                     self.state = State::AwaitingDurable;
-                    self.subscribe_if_log_is_idle(now, effects);
+                    self.subscribe_if_log_is_durable(now, effects);
                 }
             }
             FollowerInput::AppendFailed(_) => {
@@ -183,7 +183,7 @@ impl Follower {
         self.requested_start.max(self.log.ends().start)
     }
 
-    /// Returns the follower's priority class.
+    /// Returns the follower's pull class, which sets its priority.
     #[must_use]
     pub fn class(&self) -> PullClass {
         self.class
@@ -220,7 +220,7 @@ impl Follower {
         );
         assert!(
             !self.is_pulling() || (self.watermark.is_some() && self.failures == 0),
-            "fetching requires a watermark from the leader"
+            "pulling requires a watermark from the leader"
         );
         assert!(
             self.state != State::AwaitingDurable || !ends.is_fully_durable(),
@@ -265,7 +265,7 @@ impl Follower {
         }
         self.follow_watermark(effects);
         if self.state == State::AwaitingDurable {
-            self.subscribe_if_log_is_idle(now, effects);
+            self.subscribe_if_log_is_durable(now, effects);
         }
     }
 
@@ -351,7 +351,7 @@ impl Follower {
         self.watermark = None;
         self.set_high_watermark(self.high_watermark.min(ends.durable), effects);
         self.state = State::AwaitingDurable;
-        self.subscribe_if_log_is_idle(now, effects);
+        self.subscribe_if_log_is_durable(now, effects);
     }
 
     fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
@@ -365,13 +365,13 @@ impl Follower {
             }
             State::BackingOff { .. } => {
                 self.state = State::AwaitingDurable;
-                self.subscribe_if_log_is_idle(now, effects);
+                self.subscribe_if_log_is_durable(now, effects);
             }
             State::AwaitingDurable | State::Pulling | State::Truncating => {}
         }
     }
 
-    fn subscribe_if_log_is_idle(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    fn subscribe_if_log_is_durable(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         if self.state != State::AwaitingDurable || !self.log.ends().is_fully_durable() {
             return;
         }

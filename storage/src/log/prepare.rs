@@ -1,5 +1,6 @@
 //! Preallocates space in the active segment, concurrently with its writes.
-//! [`Space`](crate::space::Space) decides what to prepare and when.
+//! [`Space`](crate::space::Space) decides what to preallocate and when. Each step is a
+//! [`Preparation`], which prepares one range by allocating or zeroing it.
 //!
 //! **Invariant:** a task holds `prealloc_gate` while it prepares space, and while it creates,
 //! seals, truncates or removes a segment file. A task that needs both gates acquires the device
@@ -15,7 +16,7 @@ use millrace_model::Offset;
 use std::cell::Cell;
 
 impl<D: Disk> Log<D> {
-    /// Whether space should be prepared and no task is doing so. If so, the caller should spawn
+    /// Whether space should be preallocated and no task is doing so. If so, the caller should spawn
     /// [`Log::prepare_space`]. Skipping it only makes writes slower.
     #[must_use]
     pub fn needs_preallocation(&self) -> bool {
@@ -26,11 +27,11 @@ impl<D: Disk> Log<D> {
     /// write waits only if it needs the blocks being prepared.
     pub async fn prepare_space(&self) {
         let _guard = self.shared.prealloc_gate.enter().await;
-        let Some((base, plan)) = self.due_preparation() else {
+        let Some((base, preparation)) = self.due_preparation() else {
             return;
         };
-        self.shared.state.borrow_mut().space.begin(plan);
-        let prepared = self.prepare(base, plan).await;
+        self.shared.state.borrow_mut().space.begin(preparation);
+        let prepared = self.prepare(base, preparation).await;
         let files = &self.shared.storage.files;
         if self.write_access() != AccessMode::WriteOnSync && files.is_over_half_full() {
             // The writes use a separate handle. Keeping two per log would thrash the file cache on
@@ -39,7 +40,7 @@ impl<D: Disk> Log<D> {
         }
         let mut state = self.shared.state.borrow_mut();
         match prepared {
-            Ok(()) => state.space.complete(plan),
+            Ok(()) => state.space.complete(preparation),
             Err(error) => {
                 // No write depends on preparation, and a real problem will surface in the writes.
                 state.space.pause();
@@ -68,8 +69,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Waits for any preparation to finish and prevents more until the log is busy again, so that
-    /// none is left running when the executor stops.
+    /// Stops preallocation until the log is busy again. Waits for any preparation to finish, so
+    /// that none is left running when the executor stops.
     pub(super) async fn stop_preallocation(&self) {
         let _guard = self.shared.prealloc_gate.enter().await;
         self.shared.state.borrow_mut().space.suspend();
@@ -84,17 +85,17 @@ impl<D: Disk> Log<D> {
         if !is_open || state.latch.is_some() || state.needs_repair {
             return None;
         }
-        let plan = state.space.plan(state.settings.segment_bytes)?;
+        let preparation = state.space.plan(state.settings.segment_bytes)?;
         // Take turns, or logs written at the same rate would always zero at the same moment.
-        let can_wait = matches!(plan, Preparation::Zero { .. }) && !state.space.is_low();
+        let can_wait = matches!(preparation, Preparation::Zero { .. }) && !state.space.is_low();
         let may_zero = !can_wait || self.shared.storage.zeroing.get() == 0;
-        may_zero.then_some((base, plan))
+        may_zero.then_some((base, preparation))
     }
 
-    async fn prepare(&self, base: Offset, plan: Preparation) -> Result<(), DiskError> {
+    async fn prepare(&self, base: Offset, preparation: Preparation) -> Result<(), DiskError> {
         // The preparation need not be durable until a write that uses the space is.
         let file = self.file(base, AccessMode::WriteOnSync).await?;
-        let length = match plan {
+        let length = match preparation {
             Preparation::Allocate { to, .. } => Some(to),
             Preparation::Zero { length, .. } => length,
         };
@@ -105,7 +106,7 @@ impl<D: Disk> Log<D> {
             file.allocate(length.0).await?;
             file.truncate(length.0).await?;
         }
-        let Preparation::Zero { from, to, .. } = plan else {
+        let Preparation::Zero { from, to, .. } = preparation else {
             return Ok(());
         };
         let _zeroing_guard = ZeroingGuard::begin(&self.shared.storage.zeroing);

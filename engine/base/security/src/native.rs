@@ -1,4 +1,5 @@
-//! Converts users and rules to and from their native-protocol form.
+//! Converts credentials and ACLs to and from their wire form in the native protocol, where a
+//! credential is a [`StoredPassword`] and an ACL is a rule ([`AccessRule`]).
 
 use millrace_model::ErrorCode;
 use millrace_replication::Rejection;
@@ -10,7 +11,7 @@ use millrace_wire::{AccessRule, DecidedBy, Explained, RuleFilter, StoredPassword
 use crate::credentials::ITERATIONS;
 use crate::rules::{AclFix, Explanation, Reason, filter, parse_acl_creation};
 
-/// Converts credentials to their wire form, skipping deletions.
+/// Converts credentials to stored passwords, skipping deletions.
 #[must_use]
 pub fn passwords_to_wire(changes: Vec<CredentialChange>) -> Vec<StoredPassword> {
     let stored = changes.into_iter().filter_map(|change| {
@@ -26,7 +27,7 @@ pub fn passwords_to_wire(changes: Vec<CredentialChange>) -> Vec<StoredPassword> 
     stored.collect()
 }
 
-/// Validates the credentials that a client sets for a user.
+/// Validates the stored passwords that a client sets for a user.
 ///
 /// # Errors
 /// `UNSUPPORTED_SASL_MECHANISM` for an unknown mechanism. `UNACCEPTABLE_CREDENTIAL` for an empty
@@ -66,7 +67,7 @@ fn password_from_wire(stored: StoredPassword) -> Result<CredentialChange, Reject
     })
 }
 
-/// Converts a rule to its wire form.
+/// Converts an ACL to a rule.
 #[must_use]
 pub fn rule_to_wire(acl: &Acl) -> AccessRule {
     AccessRule {
@@ -101,14 +102,14 @@ pub fn rule_from_wire(rule: &AccessRule) -> Result<Acl, Rejection> {
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
 pub fn filter_from_wire(wire_filter: &RuleFilter) -> Result<AclFilter, Rejection> {
-    let numbers = [
+    let codes = [
         wire_filter.resource,
         wire_filter.pattern,
         wire_filter.operation,
         wire_filter.permission,
     ];
     filter(
-        numbers,
+        codes,
         [&wire_filter.name, &wire_filter.principal, &wire_filter.host],
     )
 }
@@ -165,8 +166,8 @@ mod tests {
     #[test]
     fn passwords_and_acls_round_trip() {
         let password = Secret::from("secret".to_owned());
-        let rounds = NonZeroU32::new(4_096).unwrap();
-        let changes = for_every_mechanism(&password, [[1; 24], [2; 24]], rounds);
+        let iterations = NonZeroU32::new(4_096).unwrap();
+        let changes = for_every_mechanism(&password, [[1; 24], [2; 24]], iterations);
         let stored = passwords_to_wire(changes.clone());
         assert_eq!(passwords_from_wire(stored.clone()), Ok(changes));
         let code = |stored| passwords_from_wire(stored).unwrap_err().code;

@@ -58,7 +58,7 @@ fn scrape() -> String {
             topic: "t".to_owned(),
             partition: 0,
             committed: 5,
-            end: Some(7),
+            high_watermark: Some(7),
         }],
         omitted: 0,
     };

@@ -118,7 +118,7 @@ fn example_in(format: Exposition) -> String {
             topic: "t".to_owned(),
             partition: 0,
             committed: 5,
-            end: Some(7),
+            high_watermark: Some(7),
         }],
         omitted: 0,
     };

@@ -1,4 +1,4 @@
-//! Lists the topics in a store.
+//! Lists the topics in an object store's bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -27,7 +27,7 @@ pub(super) struct Descriptors {
 
 impl Descriptors {
     /// Reads descriptors. With a `fence`, also raises their generation to it, so that earlier
-    /// owners can no longer purge the topics. Failed requests are repeated until `timeout`.
+    /// owners can no longer purge the topics. Failed requests are retried until `timeout`.
     pub(super) async fn read(
         bucket: &dyn Bucket,
         ids: impl IntoIterator<Item = TopicId>,
@@ -67,7 +67,7 @@ pub(super) async fn ids(bucket: &dyn Bucket) -> Result<BTreeSet<TopicId>, StoreE
     Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
 }
 
-/// Returns a store of `remote.storage.sources`, or the cluster's own.
+/// Returns the bucket of a source in `remote.storage.sources`, or the cluster's own.
 pub(super) fn bucket(shard: &Shard, source: Option<&str>) -> Result<Rc<dyn Bucket>, Rejection> {
     let Some(name) = source else {
         return Ok(shard.tiering().require_bucket()?);
@@ -82,7 +82,7 @@ pub(super) fn bucket(shard: &Shard, source: Option<&str>) -> Result<Rc<dyn Bucke
     shard.tiering().source_bucket(name).ok_or_else(unknown)
 }
 
-/// Lists a page of topics. For the cluster's own store, the metadata takes precedence.
+/// Lists a page of topics. For the cluster's own bucket, the metadata takes precedence.
 pub(super) async fn list(
     shard: &Shard,
     source: Option<&str>,

@@ -270,10 +270,10 @@ fn start_connection(shard: &Rc<Shard>, socket: TcpConnection, handoff: Handoff) 
     let connection = Connection::new(shard, socket, handoff);
     let connections = shard.service::<KafkaShard>().connections();
     connections.add(&connection);
-    let (counted, metrics) = (Rc::clone(connections), metrics.clone());
+    let (connections, metrics) = (Rc::clone(connections), metrics.clone());
     let serving = async move {
         connection.serve().await;
-        counted.open.set(counted.open.get() - 1);
+        connections.open.set(connections.open.get() - 1);
         metrics.decrease(Gauge::KafkaConnections, 1);
     };
     shard.spawn_session(named(Work::KafkaConnection, serving));
@@ -283,15 +283,15 @@ fn start_connection(shard: &Rc<Shard>, socket: TcpConnection, handoff: Handoff) 
 async fn close_idle(shard: Rc<Shard>, connections: Rc<Connections>) {
     loop {
         connections.wait_until_non_empty().await;
-        let limit = shard.config().connections_max_idle.0;
-        sleep((limit / IDLE_CHECKS).max(MIN_IDLE_CHECK_INTERVAL)).await;
+        let idle_timeout = shard.config().connections_max_idle.0;
+        sleep((idle_timeout / IDLE_CHECKS).max(MIN_IDLE_CHECK_INTERVAL)).await;
         let now = millrace_runtime::now();
         let tracked: Vec<_> = {
             let tracked = connections.connections.borrow();
             tracked.iter().filter_map(Weak::upgrade).collect()
         };
         for connection in tracked {
-            if connection.is_idle(now, limit) {
+            if connection.is_idle(now, idle_timeout) {
                 connection.end();
             }
         }

@@ -7,10 +7,10 @@
 use super::Unit;
 use super::exposition::{Kind, Page, escaped};
 
-/// The number of groups with one protocol and state.
+/// The number of groups with one type and state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupsInState {
-    /// The protocol, for example `classic`.
+    /// The group type, for example `classic`.
     pub group_type: &'static str,
     /// The state, for example `Stable`.
     pub state: &'static str,
@@ -20,7 +20,7 @@ pub struct GroupsInState {
     pub members: u64,
 }
 
-/// A group's position in one partition.
+/// A group's progress in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupProgress {
     /// The group.
@@ -32,10 +32,10 @@ pub struct GroupProgress {
     /// The offset that the group will read next.
     pub committed: u64,
     /// The partition's high watermark, if its log is open.
-    pub end: Option<u64>,
+    pub high_watermark: Option<u64>,
 }
 
-/// A share group's backlog in a partition that this broker leads.
+/// A share group's lag in a partition that this broker leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareLag {
     /// The group.
@@ -51,13 +51,13 @@ pub struct ShareLag {
 /// A snapshot of all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupsReport {
-    /// Counts by protocol and state.
+    /// Counts by type and state.
     pub states: Vec<GroupsInState>,
-    /// Positions by group, topic and partition.
+    /// Progress by group, topic and partition.
     pub progress: Vec<GroupProgress>,
     /// Number of committed offsets left out of `progress` because of the size limit.
     pub omitted: u64,
-    /// The backlogs of share groups.
+    /// The lags of share groups.
     pub share_lags: Vec<ShareLag>,
 }
 
@@ -92,7 +92,8 @@ pub(super) fn render(page: &mut Page, report: &GroupsReport) {
     });
     let help = "Consumer lag: records between the committed offset and the high watermark.";
     by_partition(page, "group_lag", help, |row| {
-        row.end.map(|end| end.saturating_sub(row.committed))
+        row.high_watermark
+            .map(|high_watermark| high_watermark.saturating_sub(row.committed))
     });
     let help = "Committed offsets that are not shown because there are too many.";
     page.family("group_offsets_omitted", Kind::Gauge, Unit::Count, help)
@@ -118,7 +119,7 @@ mod tests {
             topic: "t".to_owned(),
             partition: 3,
             committed: 5,
-            end: Some(3),
+            high_watermark: Some(3),
         };
         let report = GroupsReport {
             progress: vec![row],

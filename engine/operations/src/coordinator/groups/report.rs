@@ -38,7 +38,7 @@ struct LocalGroups {
 #[boxed]
 pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
     let mut report = commits(shard).await?;
-    find_ends(shard, &mut report.progress).await?;
+    find_high_watermarks(shard, &mut report.progress).await?;
     let collect_local = async |shard: Rc<Shard>| largest_lags(&shard, MAX_OFFSETS_PER_SHARD).await;
     for lags in shard.on_all(collect_local).await {
         report.share_lags.extend(lags?);
@@ -165,13 +165,16 @@ async fn inspect(
             topic: offset.topic,
             partition: offset.partition,
             committed: committed.0,
-            end: None,
+            high_watermark: None,
         });
     }
 }
 
 /// Fills in each partition's high watermark from its owning shard.
-async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<(), Rejection> {
+async fn find_high_watermarks(
+    shard: &Rc<Shard>,
+    progress: &mut [GroupProgress],
+) -> Result<(), Rejection> {
     let mut by_shard: HashMap<ShardId, Vec<LogId>> = HashMap::default();
     let mut logs = Vec::with_capacity(progress.len());
     let mut pace = shard.pace();
@@ -183,17 +186,19 @@ async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<
         }
         logs.push(log);
     }
-    let mut ends: HashMap<LogId, Offset> = HashMap::default();
+    let mut high_watermarks: HashMap<LogId, Offset> = HashMap::default();
     for (owner, mut logs) in by_shard {
         pace.steps(logs.len()).await;
         logs.sort_unstable();
         logs.dedup();
-        let collect_local = async |shard: Rc<Shard>| local_ends(&shard, logs);
-        ends.extend(shard.on(owner, collect_local).await?);
+        let collect_local = async |shard: Rc<Shard>| local_high_watermarks(&shard, logs);
+        high_watermarks.extend(shard.on(owner, collect_local).await?);
     }
     for (row, log) in progress.iter_mut().zip(logs) {
         pace.step().await;
-        row.end = log.and_then(|log| ends.get(&log)).map(|end| end.0);
+        row.high_watermark = log
+            .and_then(|log| high_watermarks.get(&log))
+            .map(|offset| offset.0);
     }
     Ok(())
 }
@@ -211,8 +216,8 @@ fn log_of(shard: &Shard, row: &GroupProgress) -> Option<LogId> {
 
 /// Returns the high watermarks of the partitions that are open. The others are opened in the
 /// background, one at a time, for the next scrape.
-fn local_ends(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
-    let mut ends = Vec::with_capacity(logs.len());
+fn local_high_watermarks(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
+    let mut high_watermarks = Vec::with_capacity(logs.len());
     let mut closed = Vec::new();
     for log in logs {
         match shard.open_partition(log) {
@@ -220,7 +225,7 @@ fn local_ends(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
                 // Without readers, only this advances a read-only partition, for the next scrape.
                 partition.remote().poll_source();
                 if partition.remote().knows_offsets().unwrap_or(false) {
-                    ends.push((log, partition.high_watermark()));
+                    high_watermarks.push((log, partition.high_watermark()));
                 }
             }
             None => closed.push(log),
@@ -246,5 +251,5 @@ fn local_ends(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
                 .set(false);
         });
     }
-    ends
+    high_watermarks
 }

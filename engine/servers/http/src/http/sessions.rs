@@ -121,7 +121,7 @@ impl Sessions {
     ///
     /// # Errors
     /// The operating system failed to provide random bytes.
-    pub(super) fn begin(&self, user: Principal, credential: Credential) -> io::Result<String> {
+    pub(super) fn create(&self, user: Principal, credential: Credential) -> io::Result<String> {
         let token = hex(&[random_bits()?, random_bits()?].concat());
         let now = millrace_runtime::now();
         let session = Session {
@@ -133,11 +133,11 @@ impl Sessions {
         let mut sessions = self.sessions.borrow_mut();
         sessions.retain(|_, session| session.is_alive());
         if sessions.len() >= MAX_SESSIONS {
-            let idle = sessions
+            let least_recently_used = sessions
                 .iter()
                 .min_by_key(|(_, session)| session.last_used_at);
-            let idle = idle.map(|(token, _)| token.clone());
-            idle.map(|token| sessions.remove(&token));
+            let least_recently_used = least_recently_used.map(|(token, _)| token.clone());
+            least_recently_used.map(|token| sessions.remove(&token));
         }
         sessions.insert(token.clone(), session);
         Ok(token)

@@ -97,7 +97,7 @@ pub(super) async fn log_in(request: &Request<'_>) -> ApiResult {
         .expect("the form has a password or a token");
     let token = console
         .sessions
-        .begin(login.user.clone(), credential.clone());
+        .create(login.user.clone(), credential.clone());
     let token = token.map_err(|error| {
         let code = ErrorCode::UnknownServerError;
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, error.to_string())
