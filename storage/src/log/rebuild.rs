@@ -143,6 +143,9 @@ impl<D: Disk> Log<D> {
             && end == self.accepted_end()
             && self.end_of_last_file(base).await? < end
         {
+            // An end that is only unreadable must not be overwritten.
+            self.mark_suspect(base);
+            self.check_readable().await?;
             cut_short = Some(base);
         }
         for (base, end) in damaged.into_iter().rev() {
