@@ -74,6 +74,14 @@ impl Kafka {
         correlation_id
     }
 
+    /// Returns whether a response has begun to arrive.
+    pub fn has_response(&self) -> bool {
+        self.stream.set_nonblocking(true).unwrap();
+        let peeked = self.stream.peek(&mut [0]);
+        self.stream.set_nonblocking(false).unwrap();
+        matches!(peeked, Ok(1))
+    }
+
     /// Reads the bytes of the next response.
     pub fn receive_frame(&mut self) -> std::io::Result<Bytes> {
         let mut len = [0; 4];

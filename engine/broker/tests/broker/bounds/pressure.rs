@@ -1,9 +1,12 @@
 //! A shard that is short of memory neither starves consumers nor stores records twice.
 
+use std::time::Duration;
+
 use millrace_client::{Client, ConsumerOptions, OffsetSpec, ProducerOptions};
 use millrace_engine::config::{ByteSize, Cores};
-use millrace_kafka::{ApiKey, FetchRequest};
+use millrace_kafka::FetchRequest;
 use millrace_testkit::client::{FETCH, Kafka, batch, fetch_request, records};
+use millrace_testkit::poll::eventually_within;
 
 use crate::rig::{Rig, consume_all, drain, produce, texts};
 
@@ -27,7 +30,12 @@ fn fetches_that_wait_for_min_bytes_make_room_for_other_consumers() {
         kafka.send(FETCH, waiting.clone());
     }
     // A response proves that they hold the whole budget, and comes long before `max_wait_ms`.
-    waiting_clients[0].receive(ApiKey::Fetch, FETCH);
+    // The last requests to get memory keep waiting, and the broker may read them in any order.
+    let first = eventually_within(Duration::from_secs(30), "a waiting Fetch completes", || {
+        waiting_clients.iter().position(Kafka::has_response)
+    });
+    let response = waiting_clients[first].receive_frame().unwrap();
+    assert!(response.len() > 400_000, "it had no memory to release");
     assert!(!kafka.fetch("t", 0, 0).records.is_empty());
 }
 
