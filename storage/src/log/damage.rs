@@ -51,7 +51,7 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// [`ChangeError`] if the log is read-only after an I/O error, or if the disk failed, which
-    /// latches the log. On a full disk, or with an unreadable block, nothing is changed.
+    /// latches the log. On a full disk, or with an unreadable block, nothing is skipped.
     pub async fn skip_damage(&self, suspects: &[Offset]) -> Result<Vec<LostRange>, ChangeError> {
         self.skip_unavailable(suspects, None).await
     }
@@ -95,15 +95,9 @@ impl<D: Disk> Log<D> {
             let rebuilt = self
                 .rebuild_segments(source, MissingFramePolicy::LeaveGap, &mut copied)
                 .await;
-            if let Err(error) = rebuilt {
-                if !copied.is_empty() {
-                    self.fail(&error.to_string());
-                }
-                self.end_truncation();
-                return Err(error.into());
-            }
-            if source.has_temporary_failure() {
+            if rebuilt.is_err() || source.has_temporary_failure() {
                 self.load_rebuilt(&copied).await?;
+                rebuilt?;
                 return Ok(Vec::new());
             }
         }

@@ -27,6 +27,7 @@
 //! | `relocate` | moves the log to another data directory |
 //! | `scrub` | validates stored blocks |
 //! | `rebuild` | replaces damaged frames with those of other replicas |
+//! | `segment_builder` | writes the new file of such a segment |
 //! | `salvage` | reads the intact frames of a log that may be damaged |
 //! | `damage` | skips or truncates damage |
 //! | `set_aside` | keeps the records that a truncation removes |
@@ -68,6 +69,7 @@ mod replica;
 mod salvage;
 mod scrub;
 mod seal;
+mod segment_builder;
 mod sent;
 mod set_aside;
 mod state;

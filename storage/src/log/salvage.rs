@@ -3,6 +3,7 @@
 //! **Invariant:** these reads take no gate, so two replicas can repair each other concurrently.
 
 use super::Log;
+use super::unreadable::PartialRead;
 use crate::disk::{Disk, DiskError, OpenMode};
 use crate::layout::segment_base;
 use crate::position::Position;
@@ -38,6 +39,8 @@ pub(super) struct IntactFrames<D: Disk> {
     expected: Offset,
     /// The highest durable end in the write headers so far.
     pub(super) confirmed: Offset,
+    /// The error of the first unreadable block so far.
+    pub(super) error: Option<DiskError>,
 }
 
 impl<D: Disk> IntactFrames<D> {
@@ -72,19 +75,31 @@ impl<D: Disk> IntactFrames<D> {
         Ok(None)
     }
 
+    /// Reads the whole last segment and returns its end: its confirmed offsets, and the frames that
+    /// follow them without a gap. Anything later belongs to a torn write.
+    pub(super) async fn log_end(&mut self) -> Result<Offset, DiskError> {
+        let mut end = self.expected;
+        while let Some(header) = self.next().await?.map(|it| *it.header()) {
+            if header.base_offset <= end.max(self.confirmed) {
+                end = header.next_offset();
+            }
+        }
+        Ok(end.max(self.confirmed))
+    }
+
     /// Reads until `len` bytes are available. Returns `false` if the file ends first.
     async fn fill(&mut self, len: usize) -> Result<bool, DiskError> {
         while self.remaining().len() < len {
             let Some(file) = &self.file else {
                 return Ok(false);
             };
-            let page = self
+            let PartialRead { page, error } = self
                 .log
                 .shared
                 .storage
                 .read_partial(file, self.window_at.plus(self.window.len()).0, READ_LEN)
-                .await?
-                .page;
+                .await?;
+            self.error = self.error.take().or(error);
             let consumed = self.position.since(self.window_at).min(self.window.len());
             self.window.drain(..consumed);
             self.window_at = self.window_at.plus(consumed);
@@ -225,6 +240,7 @@ impl<D: Disk> Log<D> {
             position: Position::ZERO,
             expected: base,
             confirmed: base,
+            error: None,
         })
     }
 

@@ -6,7 +6,7 @@ use std::pin::Pin;
 
 use millrace_model::{LeaderEpoch, Offset};
 use millrace_storage::disk::{Disk, Durability, File, OpenMode};
-use millrace_storage::{CopyRequest, ReplicaRun, ReplicaSource, Replicas};
+use millrace_storage::{ChangeError, CopyRequest, LostRange, ReplicaRun, ReplicaSource, Replicas};
 
 use crate::damage::{MemoryLog, OFFSETS_PER_FRAME, check, magic_position, segments, skip};
 use crate::support::{ID, Machine, now, small};
@@ -184,7 +184,7 @@ fn a_crash_at_any_point_of_a_rebuild_loses_nothing() {
 #[test]
 fn a_skip_whose_source_fails_at_any_read_loses_only_what_the_source_lacks() {
     let (_other, source_log) = filled(0, 1);
-    for (kept_frames, reads) in (0..2).flat_map(|kept| (0..5).map(move |reads| (kept, reads))) {
+    for (kept_frames, reads) in (0..2).flat_map(|kept| (0..40).map(move |reads| (kept, reads))) {
         let (mut machine, log) = filled(1, 1);
         machine.fill(&log, 3);
         let (log, _) = machine.restart();
@@ -225,4 +225,84 @@ fn a_skip_whose_source_fails_at_any_read_loses_only_what_the_source_lacks() {
         assert_eq!(log.accepted_end(), end);
         check(&machine, &log, &lost, end.0);
     }
+}
+
+fn skip_with(
+    machine: &Machine,
+    log: &MemoryLog,
+    source: &MemoryLog,
+) -> Result<Vec<LostRange>, ChangeError> {
+    let (log, source) = (log.clone(), Source(source.clone()));
+    machine.run(async move { log.skip_unavailable(&[], Some(&source)).await })
+}
+
+#[test]
+fn a_skip_copies_the_frames_that_follow_the_damage_of_its_source() {
+    for damaged in [&[0][..], &[3], &[2, 3, 4], &[1, 3], &[0, 7]] {
+        let ((mut machine, _), (mut other, _)) = (filled(1, 1), filled(2, 1));
+        remove_first_segment(&machine);
+        damaged.iter().for_each(|frame| flip(&other, 0, *frame));
+        let ((log, _), (source, _)) = (machine.restart(), other.restart());
+        let lost = skip_with(&machine, &log, &source).unwrap();
+        let frame = |offset: Offset| (offset.0 / OFFSETS_PER_FRAME) as usize;
+        let frames: Vec<_> = lost
+            .iter()
+            .flat_map(|it| frame(it.from)..frame(it.to))
+            .collect();
+        assert_eq!(frames, damaged);
+        check(&machine, &log, &lost, END);
+    }
+}
+
+#[test]
+fn a_skip_keeps_an_unreadable_block_that_nothing_has_found_yet() {
+    for (from_end, is_restarted) in [(1, false), (1, true), (2, false), (2, true)] {
+        let ((mut machine, log), (mut other, source)) = (filled(1, 1), filled(2, 1));
+        let count = segments(&machine).len();
+        while segments(&machine).len() == count {
+            machine.fill(&log, 1);
+            other.fill(&source, 1);
+        }
+        machine.fill(&log, 8);
+        other.fill(&source, 8);
+        let (mut log, _) = machine.restart();
+        let end = log.accepted_end();
+        remove_first_segment(&machine);
+        if is_restarted {
+            (log, _) = machine.restart();
+        }
+        // The source has the corrupt frame, but not the unreadable one.
+        let segment = segments(&machine).len() - from_end;
+        flip(&machine, segment, 7);
+        flip(&other, count + 1 - from_end, 4);
+        let path = segments(&machine).remove(segment).0;
+        let byte = magic_position(&machine, &path, b"MRF1", 4);
+        machine.disk.set_unreadable(&path, Some(byte)).unwrap();
+        let (source, _) = other.restart();
+        // Nothing scans a sealed segment of a working log.
+        let is_scanned = is_restarted || from_end == 1;
+        assert_eq!(skip_with(&machine, &log, &source).is_err(), is_scanned);
+        machine.disk.set_unreadable(&path, None).unwrap();
+        skip_with(&machine, &log, &source).unwrap();
+        machine.run(repair(log.clone(), source)).unwrap();
+        assert_eq!(log.lost(), []);
+        check(&machine, &log, &[], end.0);
+    }
+}
+
+#[test]
+fn a_skip_does_not_copy_the_diverged_end_of_its_source() {
+    let (mut machine, (_other, source)) = (Machine::new(1, small()), filled(2, 1));
+    let (log, _) = machine.open();
+    for (epoch, frames) in [(1, 3), (3, FRAMES - 3)] {
+        log.begin_epoch(LeaderEpoch(epoch)).unwrap();
+        machine.fill(&log, frames);
+    }
+    let (log, _) = machine.restart();
+    (2..5).for_each(|frame| flip(&machine, 0, frame));
+    let reader = log.clone();
+    machine.run(async move { reader.scrub(Offset::ZERO, 128 << 10).await.unwrap_err() });
+    let lost = skip_with(&machine, &log, &source).unwrap();
+    let ranges: Vec<_> = lost.iter().map(|it| (it.from.0, it.to.0)).collect();
+    assert_eq!(ranges, [(3 * OFFSETS_PER_FRAME, 5 * OFFSETS_PER_FRAME)]);
 }

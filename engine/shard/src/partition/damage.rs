@@ -97,6 +97,7 @@ impl Partition {
             RepairAction::Skip | RepairAction::Copy => {}
         }
         if self.awaits_other_copy() {
+            self.repair.outages.forget_stale_reads();
             if !self.log.is_latched() {
                 self.restart_after_repair();
                 self.settle();

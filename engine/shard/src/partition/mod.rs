@@ -26,6 +26,7 @@ mod journaling;
 mod linger;
 mod mirror;
 mod other_copies;
+mod outages;
 pub mod problems;
 mod reading;
 mod rebuild;

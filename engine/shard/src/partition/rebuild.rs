@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, Offset};
 use millrace_replication::Rejection;
@@ -15,6 +15,7 @@ use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{ChangeError, CopyRequest, ReplicaSource, Replicas};
 
 use super::other_copies::RESTART_TIMEOUT;
+use super::outages::{Failure, Outages};
 use super::{Partition, RepairAction, skip_damage};
 use crate::metrics::Counter;
 use crate::planted::{Planted, is_planted};
@@ -55,36 +56,13 @@ pub(crate) struct OtherReplica {
     pub(crate) is_online: bool,
 }
 
-/// The offset and time of each replica's first failed read, across the attempts of a repair.
-#[derive(Default)]
-pub(super) struct Outages(RefCell<BTreeMap<BrokerId, (Offset, Instant)>>);
-
-impl Outages {
-    fn record_failure(&self, broker: BrokerId, offset: Offset) {
-        self.0.borrow_mut().entry(broker).or_insert((offset, now()));
-    }
-
-    /// Only the read that began an outage ends it. Otherwise a replica that always fails for one
-    /// range would never time out.
-    fn record_success(&self, broker: BrokerId, offset: Offset) {
-        self.0
-            .borrow_mut()
-            .retain(|id, (failed, _)| (*id, *failed) != (broker, offset));
-    }
-
-    fn has_timed_out(&self, broker: BrokerId) -> bool {
-        self.0
-            .borrow()
-            .get(&broker)
-            .is_some_and(|(_, since)| elapsed(*since) >= RESTART_TIMEOUT)
-    }
-}
-
 /// The sources of one attempt.
 pub(crate) struct Sources {
     replicas: Rc<dyn OtherReplicas>,
     log: LogId,
-    /// The brokers that did not respond, and may have the frames.
+    /// The first failure of each broker that may have the frames.
+    failures: RefCell<BTreeMap<BrokerId, Failure>>,
+    /// The brokers that get no further reads.
     unreachable: RefCell<BTreeSet<BrokerId>>,
     /// The error of a bucket that may have them.
     pub(crate) bucket_error: RefCell<Option<Rejection>>,
@@ -114,6 +92,7 @@ impl Sources {
         Self {
             replicas,
             log,
+            failures: RefCell::default(),
             unreachable: RefCell::default(),
             bucket_error: RefCell::default(),
             is_lost: Cell::new(false),
@@ -147,24 +126,33 @@ impl Sources {
 
     /// Returns `None` if the replica may have the frames but does not supply them.
     async fn read_from(&self, replica: &OtherReplica, request: CopyRequest) -> Option<Vec<u8>> {
-        let offset = request.offsets.start;
-        if replica.is_online && !self.unreachable.borrow().contains(&replica.broker) {
-            let response = self.replicas.read(replica.broker, self.log, request).await;
+        let (broker, offset) = (replica.broker, request.offsets.start);
+        if self.unreachable.borrow().contains(&broker) {
+            return None;
+        }
+        let (mut failure, mut is_disk_error) = (Failure::Offline, false);
+        if replica.is_online {
+            let response = self.replicas.read(broker, self.log, request).await;
             match response.map_err(|it| it.code) {
                 Ok(frames) => {
-                    self.outages.record_success(replica.broker, offset);
+                    self.outages.record_success(broker, offset);
                     return Some(frames);
                 }
                 Err(ErrorCode::InvalidRequest | ErrorCode::OffsetOutOfRange) => return None,
-                Err(_) => {}
+                Err(code) => is_disk_error = code == ErrorCode::KafkaStorageError,
             }
+            failure = Failure::Read(offset);
         }
-        self.unreachable.borrow_mut().insert(replica.broker);
-        self.outages.record_failure(replica.broker, offset);
+        let failure = *self.failures.borrow_mut().entry(broker).or_insert(failure);
+        self.outages.record_failure(broker, failure, now());
+        // A disk that always fails for one range may still supply the others.
+        if !(is_disk_error && self.outages.has_timed_out(broker, failure, now())) {
+            self.unreachable.borrow_mut().insert(broker);
+        }
         None
     }
 
-    /// Returns the unreachable replicas that are worth waiting for before `action` is applied.
+    /// Returns the failed replicas that are worth waiting for before `action` is applied.
     fn awaited(&self, action: RepairAction) -> Vec<OtherReplica> {
         let mut awaited = self.replicas.of(self.log);
         awaited.retain(|it| {
@@ -173,9 +161,10 @@ impl Sources {
                 RepairAction::Copy | RepairAction::Withdraw => it.is_leader,
                 RepairAction::LeaveIsr => true,
             };
+            let failure = self.failures.borrow().get(&it.broker).copied();
             is_awaited
-                && self.unreachable.borrow().contains(&it.broker)
-                && !self.outages.has_timed_out(it.broker)
+                && failure
+                    .is_some_and(|failure| !self.outages.has_timed_out(it.broker, failure, now()))
         });
         awaited
     }
@@ -249,9 +238,10 @@ impl Partition {
     pub(super) async fn rebuild(&self) {
         let (started_at, mut backoff) = (now(), MIN_BACKOFF);
         let mut disk_retries = 0;
-        self.repair.outages.0.take();
+        self.repair.outages.clear();
         while let Some(sources) = self.sources().filter(|_| self.should_rebuild()) {
             let action = self.repair.action();
+            self.repair.outages.forget_stale_reads();
             match self.log.rebuild(&sources).await {
                 Ok(Some(bytes)) => {
                     self.context.metrics.count(Counter::LogRepairs);
@@ -296,6 +286,7 @@ impl Partition {
     pub(super) async fn skip_unavailable(&self) -> bool {
         let mut backoff = MIN_BACKOFF;
         while self.needs_repair(RepairAction::Skip) && !self.awaits_other_copy() {
+            self.repair.outages.forget_stale_reads();
             let sources = self.sources();
             skip_damage(self.name(), &self.log, sources.as_ref().map(|it| it as _)).await;
             let Some(sources) = sources.filter(Sources::has_temporary_failure) else {
@@ -353,21 +344,67 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
+    use futures_lite::future::block_on;
+    use millrace_model::{PartitionId, TopicId};
+
     use super::*;
 
+    const BROKER: BrokerId = BrokerId(2);
+
+    /// One replica, whose disk fails below offset 20.
+    struct FailingDisk;
+
+    impl OtherReplicas for FailingDisk {
+        fn of(&self, _: LogId) -> Vec<OtherReplica> {
+            vec![OtherReplica {
+                broker: BROKER,
+                is_leader: false,
+                is_complete: false,
+                is_online: true,
+            }]
+        }
+
+        fn read(&self, _: BrokerId, _: LogId, request: CopyRequest) -> CopyResponse {
+            Box::pin(ready(match request.offsets.start.0 {
+                ..20 => Err(Rejection::new(ErrorCode::KafkaStorageError, "I/O error")),
+                _ => Ok(vec![1]),
+            }))
+        }
+
+        fn read_bucket(&self, _: LogId, _: CopyRequest) -> CopyResponse {
+            Box::pin(ready(Ok(Vec::new())))
+        }
+
+        fn accepts_loss(&self, _: LogId) -> bool {
+            false
+        }
+    }
+
     #[test]
-    fn each_outage_lasts_until_its_failed_read_succeeds() {
-        let (first, second) = (BrokerId(1), BrokerId(2));
-        let since = now().checked_sub(RESTART_TIMEOUT).unwrap();
-        let outages = Outages(RefCell::new([(first, (Offset(10), since))].into()));
-        outages.record_failure(second, Offset(10));
-        assert!(!outages.has_timed_out(second));
-        outages.record_success(second, Offset(10));
-        outages.record_success(first, Offset(0));
-        outages.record_failure(first, Offset(10));
-        assert!(outages.has_timed_out(first));
-        outages.record_success(first, Offset(10));
-        outages.record_failure(first, Offset(20));
-        assert!(!outages.has_timed_out(first));
+    fn a_replica_that_has_timed_out_still_supplies_its_other_ranges() {
+        for (failed_offset, has_timed_out) in [(10, true), (5, false)] {
+            let sources = Sources::new(
+                Rc::new(FailingDisk),
+                LogId {
+                    topic: TopicId([1; 16]),
+                    partition: PartitionId(0),
+                },
+            );
+            let since = now().checked_sub(RESTART_TIMEOUT).unwrap();
+            sources
+                .outages
+                .record_failure(BROKER, Failure::Read(Offset(failed_offset)), since);
+            let is_supplied = [10, 15, 20].map(|start| {
+                let request = CopyRequest {
+                    offsets: Offset(start)..Offset(30),
+                    anchor: None,
+                };
+                !block_on(sources.read(request, Replicas::Any)).is_empty()
+            });
+            assert_eq!(is_supplied, [false, false, has_timed_out]);
+            assert_eq!(sources.has_temporary_failure(), !has_timed_out);
+        }
     }
 }

@@ -11,7 +11,7 @@ use millrace_replication::partition::Assignment;
 
 use super::handover::Handover;
 use super::other_copies::OtherCopies;
-use super::rebuild::Outages;
+use super::outages::Outages;
 
 /// The repair that applies to a replica if its log is damaged, and whether it is in progress.
 pub(super) struct RepairState {

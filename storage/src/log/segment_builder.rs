@@ -1,0 +1,308 @@
+//! Writes the new file of a damaged segment during a [rebuild](super::rebuild).
+
+use super::Log;
+use super::rebuild::{MissingFramePolicy, ReplicaSource, Replicas};
+use super::replace::WRITE_LEN;
+use super::salvage::CopyRequest;
+use crate::compaction::{RewriteContext, Rewriter};
+use crate::disk::{Disk, DiskError, File};
+use crate::segment::Segment;
+use crate::{filler, frames};
+use millrace_model::{EmptyFrame, Frame, FrameHeader, LeaderEpoch, Offset, Timestamp};
+use std::sync::Arc;
+
+pub(super) struct SegmentBuilder<'a, D: Disk> {
+    log: &'a Log<D>,
+    source: &'a dyn ReplicaSource,
+    policy: MissingFramePolicy,
+    file: D::File,
+    rewriter: Rewriter,
+    base: Offset,
+    next: Offset,
+    /// The header of the last frame that was added.
+    previous: Option<FrameHeader>,
+    copied: u64,
+    has_gap: bool,
+}
+
+impl<'a, D: Disk> SegmentBuilder<'a, D> {
+    pub(super) fn new(
+        log: &'a Log<D>,
+        source: &'a dyn ReplicaSource,
+        policy: MissingFramePolicy,
+        file: D::File,
+        base: Offset,
+    ) -> Self {
+        let state = log.shared.state.borrow();
+        let context = RewriteContext {
+            seed: state.seed,
+            log_start: state.log_start,
+            now: state.clock,
+        };
+        let rewriter = Rewriter::new(
+            &Segment::new(Offset::ZERO, state.clock),
+            context,
+            Arc::default(),
+        );
+        Self {
+            log,
+            source,
+            policy,
+            file,
+            rewriter,
+            base,
+            next: base,
+            previous: None,
+            copied: 0,
+            has_gap: false,
+        }
+    }
+
+    /// Returns the file's base offset and the bytes copied, or `None` if it is no improvement.
+    pub(super) async fn build(
+        mut self,
+        end: Offset,
+        is_cut_short: bool,
+    ) -> Result<Option<(Offset, u64)>, DiskError> {
+        let mut frames = self.log.intact_frames(self.base).await?;
+        while let Some(frame) = frames.next().await? {
+            let header = frame.header();
+            if header.base_offset < self.next || header.next_offset() > end {
+                continue;
+            }
+            if !self
+                .fill_to(header.base_offset, Some(header.leader_epoch))
+                .await?
+            {
+                return Ok(None);
+            }
+            self.add(&frame).await?;
+        }
+        let mut later_frames = self.log.intact_frames(end).await?;
+        let following = later_frames.next().await?.map(|it| *it.header());
+        let following = following
+            .filter(|it| it.base_offset == end)
+            .map(|it| it.leader_epoch);
+        if !self.fill_to(end, following).await? {
+            return Ok(None);
+        }
+        if let Some(error) = frames.error.filter(|_| self.has_gap) {
+            // The unreadable block may have the missing frames.
+            self.log.mark_suspect(self.base);
+            return Err(error);
+        }
+        if self.policy == MissingFramePolicy::LeaveGap && self.copied == 0 && !is_cut_short {
+            return Ok(None);
+        }
+        self.rewriter
+            .confirm(self.last_epoch().unwrap_or_default(), end);
+        let (_, blocks, _) = self.rewriter.finish();
+        self.log.write_blocks(&self.file, blocks).await?;
+        self.file.sync().await?;
+        Ok(Some((self.base, self.copied)))
+    }
+
+    /// Copies the frames up to `end`, where a frame of the epoch `following` begins. Returns whether
+    /// the segment can continue.
+    async fn fill_to(
+        &mut self,
+        end: Offset,
+        following: Option<LeaderEpoch>,
+    ) -> Result<bool, DiskError> {
+        while self.next < end {
+            let (start, last) = (self.next, Offset(end.0 - 1));
+            let upper_anchor = self.log.epoch_at(last).map(|epoch| (last, epoch));
+            let upper_anchor = upper_anchor.or(following.map(|epoch| (end, epoch)));
+            let lower = start.0.checked_sub(1).map(Offset).zip(self.last_epoch());
+            let attempts = match (upper_anchor, self.policy) {
+                (Some(_), MissingFramePolicy::Abort) => vec![(upper_anchor, Replicas::Any)],
+                (None, MissingFramePolicy::Abort) => vec![(lower, Replicas::Complete)],
+                // The later frames may never have reached another replica.
+                (_, MissingFramePolicy::LeaveGap) => {
+                    vec![
+                        (upper_anchor.or(lower), Replicas::Any),
+                        (lower, Replicas::Any),
+                    ]
+                }
+            };
+            for (anchor, replicas) in attempts {
+                if self.next == start {
+                    let copy = self
+                        .read(
+                            CopyRequest {
+                                offsets: start..end,
+                                anchor,
+                            },
+                            replicas,
+                        )
+                        .await?;
+                    self.add_copy(&copy, end, upper_anchor.map(|(_, epoch)| epoch))
+                        .await?;
+                }
+            }
+            if self.next == start {
+                self.rewriter.leave_gap();
+                self.has_gap = true;
+                let mut attempts = Vec::from_iter(upper_anchor.map(|it| (Some(it), Replicas::Any)));
+                attempts.push((lower, Replicas::Complete));
+                let copy;
+                (self.next, copy) = self.end_of_gap(end, &attempts).await;
+                if !self.policy.allows_gap(self.source) {
+                    return Ok(false);
+                }
+                let gap_end = self.next;
+                self.add_copy(&copy, end, upper_anchor.map(|(_, epoch)| epoch))
+                    .await?;
+                if self.next == gap_end {
+                    self.next = end;
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the offset below `end` at which the source has frames again, and these frames. An
+    /// empty response does not reveal that offset, so this is an exponential search.
+    async fn end_of_gap(
+        &self,
+        end: Offset,
+        attempts: &[(Option<(Offset, LeaderEpoch)>, Replicas)],
+    ) -> (Offset, Vec<u8>) {
+        let (mut missing, mut found, mut copy) = (self.next, end, Vec::new());
+        while missing.plus(1) < found && self.policy.allows_gap(self.source) {
+            let step = (missing.0 - self.next.0 + 1).min((found.0 - missing.0) / 2);
+            let probe = missing.plus(step);
+            for &(anchor, replicas) in attempts {
+                let offsets = probe..end;
+                let frames = self
+                    .source
+                    .read(CopyRequest { offsets, anchor }, replicas)
+                    .await;
+                if !frames.is_empty() {
+                    (found, copy) = (probe, frames);
+                    break;
+                }
+            }
+            if found != probe {
+                missing = probe;
+            }
+        }
+        (found, copy)
+    }
+
+    /// Reads frames from the source. Deleted ones that it no longer has are added as empty frames.
+    async fn read(
+        &mut self,
+        mut request: CopyRequest,
+        replicas: Replicas,
+    ) -> Result<Vec<u8>, DiskError> {
+        let mut copy = self.source.read(request.clone(), replicas).await;
+        let (start, seed) = (self.log.log_start(), self.log.shared.id.checksum_seed());
+        if !copy.is_empty() || self.next >= start {
+            return Ok(copy);
+        }
+        let mut deleted_end = request.offsets.end;
+        if start < deleted_end {
+            request.offsets.start = start;
+            copy = self.source.read(request, replicas).await;
+            deleted_end =
+                FrameHeader::parse(&copy, seed).map_or(self.next, |it| it.base_offset.min(start));
+        }
+        if self.next < deleted_end {
+            let (epoch, now) = (
+                self.last_epoch().unwrap_or_default(),
+                self.log.shared.state.borrow().clock,
+            );
+            for frame in frames::iter_frames(&filler::covering_frames(
+                self.next..deleted_end,
+                epoch,
+                now,
+                seed,
+            )) {
+                self.add(&Frame::check_stored(frame, seed).expect("the frame was just built"))
+                    .await?;
+            }
+        }
+        Ok(copy)
+    }
+
+    /// Adds another replica's frames for as long as they continue the segment.
+    async fn add_copy(
+        &mut self,
+        mut copy: &[u8],
+        end: Offset,
+        max_epoch: Option<LeaderEpoch>,
+    ) -> Result<(), DiskError> {
+        let seed = self.log.shared.id.checksum_seed();
+        while let Ok(frame) = Frame::check_stored(copy, seed) {
+            copy = &copy[frame.len()..];
+            let header = *frame.header();
+            let (base, next, epoch) = (
+                header.base_offset,
+                header.next_offset(),
+                header.leader_epoch,
+            );
+            let is_in_order =
+                self.last_epoch() <= Some(epoch) && max_epoch.is_none_or(|max| epoch <= max);
+            // A skip also reads replicas that share only the history before the damage.
+            let has_diverged = self.policy == MissingFramePolicy::LeaveGap
+                && header.record_count > 0
+                && self.log.epoch_at(self.next).is_some_and(|it| it > epoch);
+            if !is_in_order
+                || has_diverged
+                || !(base..next.min(end)).contains(&self.next)
+                || self.may_revive_keys(&header)
+            {
+                break;
+            }
+            // The log start offset can be inside a batch.
+            let is_log_start = self.previous.is_none() && self.next == self.log.ends().stored;
+            if next <= end && (base == self.next || is_log_start) {
+                self.base = self.base.min(base);
+                self.add(&frame).await?;
+            } else if header.record_count == 0 {
+                // Replicas merge compacted frames independently.
+                let part = EmptyFrame {
+                    next: next.min(end),
+                    ..EmptyFrame::of(&frame).cut(self.next)
+                };
+                let part = part.encode(seed);
+                self.add(&Frame::check_stored(&part, seed).expect("the frame was just built"))
+                    .await?;
+            } else {
+                break;
+            }
+            self.copied += frame.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// Returns whether either replica may have removed a tombstone from this frame on, so that
+    /// mixing their frames could bring back a deleted key. That is accepted only to avoid a loss.
+    fn may_revive_keys(&self, header: &FrameHeader) -> bool {
+        let state = self.log.shared.state.borrow();
+        let appended_at = match header.record_count {
+            // A merged frame has the time of its last part.
+            0 => self.previous.map_or(Timestamp(0), |it| it.append_timestamp),
+            _ => header.append_timestamp,
+        };
+        self.policy == MissingFramePolicy::Abort
+            && state.settings.cleanup_policy.compacts()
+            && state.clock.0.abs_diff(appended_at.0) >= state.settings.delete_retention_ms
+    }
+
+    async fn add(&mut self, frame: &Frame<'_>) -> Result<(), DiskError> {
+        let header = *frame.header();
+        self.rewriter.copy(frame, header.delete_horizon);
+        (self.next, self.previous) = (header.next_offset(), Some(header));
+        match self.rewriter.take(WRITE_LEN) {
+            Some(blocks) => self.log.write_blocks(&self.file, blocks).await,
+            None => Ok(()),
+        }
+    }
+
+    fn last_epoch(&self) -> Option<LeaderEpoch> {
+        let before = || self.log.epoch_at(Offset(self.next.0.checked_sub(1)?));
+        self.previous.map(|it| it.leader_epoch).or_else(before)
+    }
+}
