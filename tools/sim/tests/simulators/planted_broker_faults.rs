@@ -11,6 +11,7 @@
 //!   `FallingHighWatermark`, `ForgottenProposal`, `SkippedDivergence` and `SkippedFencing`:
 //!   `replication/tests/partition_simulation/planted.rs`;
 //! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum/mod.rs`;
+//! - `LateResponseApplied`: `engine/shard/src/partition/replicas/tests/replication.rs`;
 //! - `TakenBackCounts`: `engine/shard/src/partition/replicas/tests/failing.rs`;
 //! - `TakenBackFromReplicas`, after which a leader resigns: `storage/tests/replica.rs`.
 
@@ -87,7 +88,6 @@ searched! { Cluster:
     detects_wait_for_expired_pause: replicas PauseWithoutEnd from 0;
     detects_unnotified_waiters_of_deleted_topic: engine UnnotifiedWaiters from 100;
     detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 38;
-    detects_response_applied_to_later_leader_epoch: engine LateResponseApplied from 146;
 }
 
 // Past defects that stalled producers or changed records when one broker was faulty.
