@@ -4,6 +4,8 @@
 
 # Use fast compression, because these packages are discarded.
 echo '%_binary_payload w1.gzdio' >"$work/.rpmmacros"
+# The build must still find the toolchain.
+export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
 HOME=$work build 1 rpm
 HOME=$work build 2 rpm
 debian "$work/rpm"
