@@ -489,7 +489,11 @@ impl<D: Disk> Recovery<'_, D> {
                 .await?;
         }
         for path in std::mem::take(&mut self.obsolete) {
-            self.storage.disk.remove_file(&path).await?;
+            // A skip reuses and renames the temporary file of an interrupted one.
+            match self.storage.disk.remove_file(&path).await {
+                Err(error) if !error.is_not_found() => return Err(error),
+                _ => {}
+            }
         }
         self.storage.disk.sync_dir(self.dir).await?;
         self.repair_start_file().await
