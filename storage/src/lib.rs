@@ -60,9 +60,9 @@ pub use journal::{
 pub use layout::{LOGS_DIR, MOVING_SUFFIX, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{
-    Appended, Backlog, Block, CacheLoan, CopiedMove, CopyRequest, FrameRun, Log, LogEnds, LogMove,
-    LogStats, MAX_WRITE_DELAY, MaintenanceReport, MoveProgress, PausedMove, ReplicaSource,
-    Replicas, TieredStart, TruncationBackup,
+    Appended, Backlog, Block, CacheLoan, CopiedMove, CopyRequest, CopyResult, FrameRun, Log,
+    LogEnds, LogMove, LogStats, MAX_WRITE_DELAY, MaintenanceReport, MoveProgress, PausedMove,
+    ReplicaSource, Replicas, TieredStart, TruncationBackup,
 };
 pub use lost_file::LostRange;
 pub use millrace_model::EpochStart;

@@ -1,6 +1,6 @@
 //! Control messages that compare, copy and verify the logs of replicas.
 
-use millrace_model::{LeaderEpoch, LogId, Offset};
+use millrace_model::{Gap, LeaderEpoch, LogId, Offset};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// A request about the receiver's own replicas.
@@ -27,6 +27,18 @@ pub enum LogRequest {
         /// Whether to start it over now.
         start: bool,
     },
+    /// Like the first [`Self::Read`] of a range, but the response is a [`LogResponse::Gap`] if there
+    /// are no frames. Only between brokers.
+    Find {
+        /// The log.
+        log: LogId,
+        /// The first missing offset.
+        from: Offset,
+        /// The offset after the missing ones.
+        to: Offset,
+        /// An offset and its leader epoch, which the receiver's log must share.
+        anchor: Option<(Offset, LeaderEpoch)>,
+    },
 }
 
 /// The response to a [`LogRequest`].
@@ -43,6 +55,8 @@ pub enum LogResponse {
     },
     /// The progress of the current or last validation.
     Scrub(ScrubProgress),
+    /// The requested offsets that the replica cannot supply.
+    Gap(Gap),
 }
 
 /// The state of a replica's log.

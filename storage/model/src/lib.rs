@@ -14,6 +14,7 @@ mod epochs;
 mod error_code;
 mod frame;
 pub mod fuzz;
+mod gap;
 mod ids;
 mod key_hash;
 mod planted;
@@ -46,6 +47,7 @@ pub use frame::{
     MAX_FRAME_LEN, ProduceError, ProduceLimits, ProducedFrame, SHORT_BATCH_LEN, Transactions,
     WriteHeader, encode_frame, frame_for_batch, frame_len_for,
 };
+pub use gap::{Gap, GapCause};
 pub use ids::{
     BrokerId, CoordinatorEpoch, LeaderEpoch, LogId, Offset, PartitionId, ProducerEpoch, ProducerId,
     Sequence, ShardCount, ShardId, Timestamp, TopicId, TopicIdError,

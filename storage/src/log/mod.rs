@@ -29,6 +29,7 @@
 //! | `rebuild` | replaces damaged frames with those of other replicas |
 //! | `segment_builder` | writes the new file of such a segment |
 //! | `salvage` | reads the intact frames of a log that may be damaged |
+//! | `copy` | supplies frames for another replica's repair |
 //! | `damage` | skips or truncates damage |
 //! | `set_aside` | keeps the records that a truncation removes |
 //! | `transactions` | transactional appends, markers, the last stable offset |
@@ -46,6 +47,7 @@
 mod backlog;
 mod cached;
 mod compact;
+mod copy;
 mod cursors;
 mod damage;
 mod evict;
@@ -92,13 +94,13 @@ use crate::{AppendError, Latch, LogProblem, OpenError, SequenceError};
 pub use backlog::Backlog;
 use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
+pub use copy::{CopyRequest, CopyResult};
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
 pub use rebuild::{ReplicaSource, Replicas};
 pub use relocate::{CopiedMove, LogMove, MoveProgress, PausedMove};
 pub use remote::CacheLoan;
 pub use replica::LogEnds;
-pub use salvage::CopyRequest;
 use sent::{ProducerInput, TransactionMode};
 pub use set_aside::TruncationBackup;
 use state::State;

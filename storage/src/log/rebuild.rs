@@ -6,8 +6,8 @@
 //! **Invariant:** a rebuilt segment has every intact frame of the old one that was durable.
 
 use super::Log;
+use super::copy::{CopyRequest, CopyResult};
 use super::damage::DrainRequest;
-use super::salvage::CopyRequest;
 use super::segment_builder::SegmentBuilder;
 use crate::disk::{Disk, DiskError};
 use crate::layout::{clean_name, damaged_name};
@@ -18,14 +18,14 @@ use std::pin::Pin;
 
 /// The other replicas of a log.
 pub trait ReplicaSource {
-    /// Returns the first result of [`Log::read_copy`] on another replica that is not empty.
+    /// Returns the frames of [`Log::read_copy`] on any other replica, or else the shortest gap.
     fn read(
         &self,
         request: CopyRequest,
         replicas: Replicas,
-    ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>>;
+    ) -> Pin<Box<dyn Future<Output = CopyResult> + '_>>;
 
-    /// Returns whether a read was empty because of a failure that is worth waiting out.
+    /// Returns whether a read returned a gap because of a failure that is worth waiting out.
     fn has_temporary_failure(&self) -> bool;
 }
 

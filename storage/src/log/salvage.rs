@@ -1,13 +1,11 @@
 //! Reads the intact frames of a log that may be damaged, for its own repair or another replica's.
-//!
-//! **Invariant:** these reads take no gate, so two replicas can repair each other concurrently.
 
 use super::Log;
 use super::unreadable::PartialRead;
+use crate::Latch;
 use crate::disk::{Disk, DiskError, OpenMode};
 use crate::layout::segment_base;
 use crate::position::Position;
-use crate::{Latch, ReadError, frames};
 use millrace_model::{
     FRAME_ALIGN, FRAME_HEADER_LEN, Frame, FrameHeader, LeaderEpoch, Offset, WriteHeader,
 };
@@ -16,15 +14,6 @@ use std::ops::Range;
 
 /// The size of a file read, and of a copy unless its only frame is larger.
 pub(super) const READ_LEN: usize = 1 << 20;
-
-/// A replica's request for frames that it lacks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CopyRequest {
-    /// The missing offsets.
-    pub offsets: Range<Offset>,
-    /// An offset beside them and its leader epoch. Logs that share it are equal up to there.
-    pub anchor: Option<(Offset, LeaderEpoch)>,
-}
 
 /// A cursor over the valid frames of a segment file, which passes over everything else.
 pub(super) struct IntactFrames<D: Disk> {
@@ -75,6 +64,15 @@ impl<D: Disk> IntactFrames<D> {
         Ok(None)
     }
 
+    /// Moves to the start of the next frame, and returns its header.
+    async fn peek(&mut self) -> Result<Option<FrameHeader>, DiskError> {
+        let expected = self.expected;
+        let header = self.next().await?.map(|it| *it.header());
+        self.position.0 -= header.map_or(0, |it| it.len() as u64);
+        self.expected = expected;
+        Ok(header)
+    }
+
     /// Reads the whole last segment and returns its end: its confirmed offsets, and the frames that
     /// follow them without a gap. Anything later belongs to a torn write.
     pub(super) async fn log_end(&mut self) -> Result<Offset, DiskError> {
@@ -117,32 +115,6 @@ impl<D: Disk> IntactFrames<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Returns consecutive frames from the one that contains the first requested offset, even from
-    /// beyond damage. The result is empty if this log lacks that frame or has another history.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the log may have the frames.
-    pub async fn read_copy(&self, request: &CopyRequest) -> Result<Vec<u8>, DiskError> {
-        let Range { start, end } = request.offsets;
-        if self.lost_range_at(start).is_some() {
-            return Ok(Vec::new());
-        }
-        let end = end.min(self.shared.state.borrow().next_lost(start));
-        let copy = self.read_intact(start..end).await?;
-        let Some((anchor, epoch)) = request.anchor.filter(|_| !copy.is_empty()) else {
-            return Ok(copy);
-        };
-        let matches = self.first_epoch(&copy) == Some(epoch)
-            || match self.epoch_at(anchor) {
-                Some(local_epoch) => local_epoch == epoch,
-                None => {
-                    let anchor = anchor..Offset(anchor.0.saturating_add(1));
-                    self.first_epoch(&self.read_intact(anchor).await?) == Some(epoch)
-                }
-            };
-        Ok(if matches { copy } else { Vec::new() })
-    }
-
     /// Returns the leader epoch of an offset that recovery has reached.
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
@@ -244,78 +216,54 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    async fn read_intact(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
-        let end = self.ack_end();
-        if self.is_partly_recovered() && offsets.start >= end {
-            let copy = self.read_from_file(offsets.clone()).await?;
-            return match copy.is_empty() {
-                true => self.read_from_journal(offsets).await,
-                false => Ok(copy),
-            };
-        }
-        if self.has_damage() && offsets.start < self.written_end() {
-            return self.read_from_file(offsets).await;
-        }
-        let runs = match self.read_for_replica(offsets.start, READ_LEN, end).await {
-            Err(ReadError::Disk(error)) => return Err(error),
-            Err(ReadError::Damaged { .. }) => return self.read_from_file(offsets).await,
-            runs => runs.unwrap_or_default(),
-        };
-        let seed = self.shared.id.checksum_seed();
-        let is_in_range =
-            |it: &&[u8]| FrameHeader::parse(it, seed).is_ok_and(|it| it.base_offset < offsets.end);
-        let all_frames = runs
-            .iter()
-            .flat_map(|run| frames::iter_frames(run.as_bytes()));
-        Ok(all_frames
-            .take_while(is_in_range)
-            .collect::<Vec<_>>()
-            .concat())
-    }
-
-    async fn read_from_file(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
-        let (mut next, mut copy) = (offsets.start, Vec::new());
-        let Some(base) = self
-            .segment_files()
-            .await?
-            .into_iter()
-            .rfind(|it| *it <= next)
-        else {
-            return Ok(copy);
-        };
+    /// Like [`Self::intact_frames`], from the first frame that ends after `offset`. The search
+    /// resumes earlier ones, so a request that has timed out gets further when it is repeated.
+    pub(super) async fn intact_frames_from(
+        &self,
+        base: Offset,
+        offset: Offset,
+    ) -> Result<IntactFrames<D>, DiskError> {
         let mut frames = self.intact_frames(base).await?;
-        frames.expected = next;
-        let cursor = self.shared.state.borrow().salvage_cursor;
-        if let Some((.., position)) = cursor.filter(|it| (it.0, it.1) == (base, next)) {
+        let nearest = {
+            let index = &self.shared.state.borrow().salvage_index;
+            let entry = index.range((base, base)..=(base, offset)).next_back();
+            entry.map(|(_, frame)| *frame)
+        };
+        if let Some((first, position)) = nearest {
             (frames.window_at, frames.position) = (position.block_floor(), position);
+            if frames
+                .peek()
+                .await?
+                .is_none_or(|it| it.base_offset != first)
+            {
+                // The file has been replaced or further damaged.
+                self.shared.state.borrow_mut().salvage_index.clear();
+                frames = self.intact_frames(base).await?;
+            }
         }
-        while next < offsets.end
-            && let Some(frame) = frames.next().await?
-            && frame.header().base_offset <= next
-            && (copy.is_empty() || copy.len() + frame.len() <= READ_LEN)
-        {
-            copy.extend_from_slice(frame.bytes());
-            next = frame.header().next_offset();
-            self.shared.state.borrow_mut().salvage_cursor = Some((base, next, frames.position));
-        }
-        Ok(copy)
-    }
-
-    async fn read_from_journal(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
-        let (mut next, mut copy) = (offsets.start, Vec::new());
-        for (header, frame) in self.journaled_frames(offsets, READ_LEN).await? {
-            let fits = copy.is_empty() || copy.len() + frame.len() <= READ_LEN;
-            if header.base_offset > next || !fits {
+        let (mut indexed_at, mut previous_end) = (frames.position, (base, frames.position));
+        while let Some(header) = frames.peek().await? {
+            if frames.position.since(indexed_at) >= READ_LEN {
+                indexed_at = frames.position;
+                // Short or unreadable gaps are read again, because their cause may be temporary.
+                let is_long_gap =
+                    indexed_at.since(previous_end.1) >= READ_LEN && frames.error.is_none();
+                let from = if is_long_gap {
+                    previous_end.0
+                } else {
+                    header.base_offset
+                };
+                let index = &mut self.shared.state.borrow_mut().salvage_index;
+                index.insert((base, from), (header.base_offset, indexed_at));
+            }
+            if header.next_offset() > offset {
                 break;
             }
-            copy.extend(frame);
-            next = header.next_offset();
+            frames.position = frames.position.plus(header.len());
+            frames.expected = header.next_offset();
+            previous_end = (frames.expected, frames.position);
         }
-        Ok(copy)
-    }
-
-    fn first_epoch(&self, frames: &[u8]) -> Option<LeaderEpoch> {
-        let header = FrameHeader::parse(frames, self.shared.id.checksum_seed());
-        header.ok().map(|it| it.leader_epoch)
+        frames.expected = offset;
+        Ok(frames)
     }
 }

@@ -1,15 +1,18 @@
 //! Writes the new file of a damaged segment during a [rebuild](super::rebuild).
 
 use super::Log;
+use super::copy::{CopyRequest, CopyResult};
 use super::rebuild::{MissingFramePolicy, ReplicaSource, Replicas};
 use super::replace::WRITE_LEN;
-use super::salvage::CopyRequest;
 use crate::compaction::{RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, File};
 use crate::segment::Segment;
 use crate::{filler, frames};
 use millrace_model::{EmptyFrame, Frame, FrameHeader, LeaderEpoch, Offset, Timestamp};
 use std::sync::Arc;
+
+/// See [`CopyRequest::anchor`].
+type Anchor = (Offset, LeaderEpoch);
 
 pub(super) struct SegmentBuilder<'a, D: Disk> {
     log: &'a Log<D>,
@@ -109,85 +112,67 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         end: Offset,
         following: Option<LeaderEpoch>,
     ) -> Result<bool, DiskError> {
+        let last = Offset(end.0.saturating_sub(1));
+        let upper = self.anchor_at(last).or(following.map(|epoch| (end, epoch)));
         while self.next < end {
-            let (start, last) = (self.next, Offset(end.0 - 1));
-            let upper_anchor = self.log.epoch_at(last).map(|epoch| (last, epoch));
-            let upper_anchor = upper_anchor.or(following.map(|epoch| (end, epoch)));
-            let lower = start.0.checked_sub(1).map(Offset).zip(self.last_epoch());
-            let attempts = match (upper_anchor, self.policy) {
-                (Some(_), MissingFramePolicy::Abort) => vec![(upper_anchor, Replicas::Any)],
-                (None, MissingFramePolicy::Abort) => vec![(lower, Replicas::Complete)],
-                // The later frames may never have reached another replica.
-                (_, MissingFramePolicy::LeaveGap) => {
-                    vec![
-                        (upper_anchor.or(lower), Replicas::Any),
-                        (lower, Replicas::Any),
-                    ]
+            let (start, mut gap_end) = (self.next, end);
+            for (anchor, replicas) in self.attempts(upper) {
+                let offsets = start..end;
+                let unusable_end =
+                    match self.read(CopyRequest { offsets, anchor }, replicas).await? {
+                        Ok(copy) => {
+                            self.add_copy(&copy, end, upper.map(|(_, epoch)| epoch))
+                                .await?;
+                            self.log.end_of_first_epoch(&copy).unwrap_or(start)
+                        }
+                        Err(gap) => gap.end,
+                    };
+                if self.next > start {
+                    break;
                 }
-            };
-            for (anchor, replicas) in attempts {
-                if self.next == start {
-                    let copy = self
-                        .read(
-                            CopyRequest {
-                                offsets: start..end,
-                                anchor,
-                            },
-                            replicas,
-                        )
-                        .await?;
-                    self.add_copy(&copy, end, upper_anchor.map(|(_, epoch)| epoch))
-                        .await?;
-                }
+                gap_end = gap_end.min(unusable_end);
             }
             if self.next == start {
-                self.rewriter.leave_gap();
-                self.has_gap = true;
-                let mut attempts = Vec::from_iter(upper_anchor.map(|it| (Some(it), Replicas::Any)));
-                attempts.push((lower, Replicas::Complete));
-                let copy;
-                (self.next, copy) = self.end_of_gap(end, &attempts).await;
                 if !self.policy.allows_gap(self.source) {
                     return Ok(false);
                 }
-                let gap_end = self.next;
-                self.add_copy(&copy, end, upper_anchor.map(|(_, epoch)| epoch))
-                    .await?;
-                if self.next == gap_end {
-                    self.next = end;
+                if start == self.added_end() {
+                    self.rewriter.leave_gap();
                 }
+                (self.next, self.has_gap) = (gap_end.max(start.plus(1)), true);
             }
         }
         Ok(true)
     }
 
-    /// Returns the offset below `end` at which the source has frames again, and these frames. An
-    /// empty response does not reveal that offset, so this is an exponential search.
-    async fn end_of_gap(
-        &self,
-        end: Offset,
-        attempts: &[(Option<(Offset, LeaderEpoch)>, Replicas)],
-    ) -> (Offset, Vec<u8>) {
-        let (mut missing, mut found, mut copy) = (self.next, end, Vec::new());
-        while missing.plus(1) < found && self.policy.allows_gap(self.source) {
-            let step = (missing.0 - self.next.0 + 1).min((found.0 - missing.0) / 2);
-            let probe = missing.plus(step);
-            for &(anchor, replicas) in attempts {
-                let offsets = probe..end;
-                let frames = self
-                    .source
-                    .read(CopyRequest { offsets, anchor }, replicas)
-                    .await;
-                if !frames.is_empty() {
-                    (found, copy) = (probe, frames);
-                    break;
-                }
-            }
-            if found != probe {
-                missing = probe;
+    /// Returns the anchors with which to request the next frames, the most reliable one first.
+    fn attempts(&self, upper: Option<Anchor>) -> Vec<(Option<Anchor>, Replicas)> {
+        let lower = self
+            .added_end()
+            .0
+            .checked_sub(1)
+            .map(Offset)
+            .zip(self.last_epoch());
+        match (upper, self.policy) {
+            (Some(_), MissingFramePolicy::Abort) => vec![(upper, Replicas::Any)],
+            (None, MissingFramePolicy::Abort) => vec![(lower, Replicas::Complete)],
+            // The later frames may never have reached another replica.
+            (_, MissingFramePolicy::LeaveGap) => {
+                let known = [upper, self.anchor_at(self.next)]
+                    .into_iter()
+                    .filter(Option::is_some);
+                known.chain([lower]).map(|it| (it, Replicas::Any)).collect()
             }
         }
-        (found, copy)
+    }
+
+    fn anchor_at(&self, offset: Offset) -> Option<Anchor> {
+        Some((offset, self.log.epoch_at(offset)?))
+    }
+
+    /// Returns the end of the added frames, which is below `next` after a gap.
+    fn added_end(&self) -> Offset {
+        self.previous.map_or(self.base, |it| it.next_offset())
     }
 
     /// Reads frames from the source. Deleted ones that it no longer has are added as empty frames.
@@ -195,18 +180,18 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         &mut self,
         mut request: CopyRequest,
         replicas: Replicas,
-    ) -> Result<Vec<u8>, DiskError> {
+    ) -> Result<CopyResult, DiskError> {
         let mut copy = self.source.read(request.clone(), replicas).await;
         let (start, seed) = (self.log.log_start(), self.log.shared.id.checksum_seed());
-        if !copy.is_empty() || self.next >= start {
+        if copy.is_ok() || self.next >= start {
             return Ok(copy);
         }
         let mut deleted_end = request.offsets.end;
         if start < deleted_end {
             request.offsets.start = start;
             copy = self.source.read(request, replicas).await;
-            deleted_end =
-                FrameHeader::parse(&copy, seed).map_or(self.next, |it| it.base_offset.min(start));
+            deleted_end = FrameHeader::parse(copy.as_deref().unwrap_or_default(), seed)
+                .map_or(self.next, |it| it.base_offset.min(start));
         }
         if self.next < deleted_end {
             let (epoch, now) = (
@@ -247,7 +232,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             // A skip also reads replicas that share only the history before the damage.
             let has_diverged = self.policy == MissingFramePolicy::LeaveGap
                 && header.record_count > 0
-                && self.log.epoch_at(self.next).is_some_and(|it| it > epoch);
+                && self.log.epoch_at(self.next).is_some_and(|it| it != epoch);
             if !is_in_order
                 || has_diverged
                 || !(base..next.min(end)).contains(&self.next)
@@ -257,7 +242,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             }
             // The log start offset can be inside a batch.
             let is_log_start = self.previous.is_none() && self.next == self.log.ends().stored;
-            if next <= end && (base == self.next || is_log_start) {
+            if next <= end && (base >= self.added_end() || is_log_start) {
                 self.base = self.base.min(base);
                 self.add(&frame).await?;
             } else if header.record_count == 0 {
@@ -302,7 +287,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
     }
 
     fn last_epoch(&self) -> Option<LeaderEpoch> {
-        let before = || self.log.epoch_at(Offset(self.next.0.checked_sub(1)?));
+        let before = || self.log.epoch_at(Offset(self.base.0.checked_sub(1)?));
         self.previous.map(|it| it.leader_epoch).or_else(before)
     }
 }

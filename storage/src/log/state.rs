@@ -21,7 +21,7 @@ use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
 use crate::storage::Shared;
 use millrace_model::LeaderEpochs;
 use millrace_model::{LeaderEpoch, Offset, ProduceLimits, Timestamp, TopicSettings};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -73,12 +73,12 @@ pub(crate) struct State<D: Disk> {
     /// Base offsets of segments in which readers found damage that is not repaired yet.
     pub(crate) suspects: Vec<Offset>,
     /// For segments with an unreadable block, the position at which the next check resumes.
-    pub(crate) readable_to: std::collections::BTreeMap<Offset, u64>,
+    pub(crate) readable_to: BTreeMap<Offset, u64>,
     /// Records that were damaged and are skipped.
     pub(crate) lost: Vec<LostRange>,
     pub(super) backups: Vec<TruncationBackup>,
-    /// The segment, offset and position at which the last read of a damaged log's files ended.
-    pub(super) salvage_cursor: Option<(Offset, Offset, Position)>,
+    /// Maps a damaged segment and an offset to the next intact frame's base offset and position.
+    pub(super) salvage_index: BTreeMap<(Offset, Offset), (Offset, Position)>,
     /// The clock when the log was opened.
     opened_at: Timestamp,
     /// Whether a write failed on a full disk, so that its remains must be truncated before the next
@@ -207,7 +207,7 @@ impl<D: Disk> State<D> {
             readable_to: Default::default(),
             lost: recovered.lost,
             backups: recovered.backups,
-            salvage_cursor: None,
+            salvage_index: BTreeMap::new(),
             opened_at: now,
             needs_repair: false,
             probe_at: now,
@@ -268,7 +268,7 @@ impl<D: Disk> State<D> {
         self.generation = recovered.generation;
         self.has_lost_generation = recovered.has_lost_generation;
         self.has_gap = false;
-        self.salvage_cursor = None;
+        self.salvage_index.clear();
         self.merged = Vec::new();
         self.readable_to.clear();
         (self.suspects, self.lost) = (Vec::new(), recovered.lost);

@@ -4,12 +4,15 @@ use std::cell::Cell;
 use std::path::Path;
 use std::pin::Pin;
 
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::{GapCause, LeaderEpoch, Offset, TopicSettings};
+use millrace_storage::disk::memory::Operation;
 use millrace_storage::disk::{Disk, Durability, File, OpenMode};
-use millrace_storage::{ChangeError, CopyRequest, LostRange, ReplicaRun, ReplicaSource, Replicas};
+use millrace_storage::{
+    ChangeError, CopyRequest, CopyResult, Latch, LostRange, ReplicaRun, ReplicaSource, Replicas,
+};
 
 use crate::damage::{MemoryLog, OFFSETS_PER_FRAME, check, magic_position, segments, skip};
-use crate::support::{ID, Machine, now, small};
+use crate::support::{ID, Machine, append, now, small};
 
 const FRAMES: u64 = 100;
 const END: u64 = FRAMES * OFFSETS_PER_FRAME;
@@ -21,8 +24,8 @@ impl ReplicaSource for Source {
         &self,
         request: CopyRequest,
         _: Replicas,
-    ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
-        Box::pin(async move { self.0.read_copy(&request).await.unwrap() })
+    ) -> Pin<Box<dyn Future<Output = CopyResult> + '_>> {
+        Box::pin(async move { self.0.read_copy(&request).await })
     }
 
     fn has_temporary_failure(&self) -> bool {
@@ -42,12 +45,12 @@ impl ReplicaSource for FailingSource {
         &self,
         request: CopyRequest,
         _: Replicas,
-    ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
+    ) -> Pin<Box<dyn Future<Output = CopyResult> + '_>> {
         self.remaining_reads.update(|it| it - 1);
         Box::pin(async move {
             match self.has_temporary_failure() || request.offsets.start >= self.end {
-                true => Vec::new(),
-                false => self.log.read_copy(&request).await.unwrap(),
+                true => Err(GapCause::Missing.until(request.offsets.end)),
+                false => self.log.read_copy(&request).await,
             }
         })
     }
@@ -238,11 +241,21 @@ fn skip_with(
 
 #[test]
 fn a_skip_copies_the_frames_that_follow_the_damage_of_its_source() {
-    for damaged in [&[0][..], &[3], &[2, 3, 4], &[1, 3], &[0, 7]] {
+    // The source has not found its damage yet, has found it, or has skipped it.
+    for (pattern, state) in (1..64).flat_map(|it| (0..3).map(move |state| (it, state))) {
+        let damaged = Vec::from_iter((0..6).filter(|frame| (pattern >> frame) & 1 == 1));
         let ((mut machine, _), (mut other, _)) = (filled(1, 1), filled(2, 1));
         remove_first_segment(&machine);
         damaged.iter().for_each(|frame| flip(&other, 0, *frame));
         let ((log, _), (source, _)) = (machine.restart(), other.restart());
+        if state > 0 {
+            let reader = source.clone();
+            let _ = other.run(async move { reader.scrub(Offset::ZERO, 128 << 10).await });
+            assert!(source.has_damage());
+        }
+        if state > 1 {
+            skip(&other, &source).unwrap();
+        }
         let lost = skip_with(&machine, &log, &source).unwrap();
         let frame = |offset: Offset| (offset.0 / OFFSETS_PER_FRAME) as usize;
         let frames: Vec<_> = lost
@@ -292,17 +305,164 @@ fn a_skip_keeps_an_unreadable_block_that_nothing_has_found_yet() {
 
 #[test]
 fn a_skip_does_not_copy_the_diverged_end_of_its_source() {
-    let (mut machine, (_other, source)) = (Machine::new(1, small()), filled(2, 1));
-    let (log, _) = machine.open();
-    for (epoch, frames) in [(1, 3), (3, FRAMES - 3)] {
-        log.begin_epoch(LeaderEpoch(epoch)).unwrap();
-        machine.fill(&log, frames);
+    let with_epochs = |epochs: [(u32, u64); 2]| {
+        let mut machine = Machine::new(1, small());
+        let (log, _) = machine.open();
+        for (epoch, frames) in epochs {
+            log.begin_epoch(LeaderEpoch(epoch)).unwrap();
+            machine.fill(&log, frames);
+        }
+        let (log, _) = machine.restart();
+        (machine, log)
+    };
+    // The first epoch ends earlier in either log.
+    for (local_frames, source_frames) in [(3, 9), (4, 3)] {
+        let (machine, log) = with_epochs([(1, local_frames), (3, FRAMES)]);
+        let (_other, source) = with_epochs([(1, source_frames), (2, FRAMES)]);
+        (2..5).for_each(|frame| flip(&machine, 0, frame));
+        let reader = log.clone();
+        machine.run(async move { reader.scrub(Offset::ZERO, 128 << 10).await.unwrap_err() });
+        let lost = skip_with(&machine, &log, &source).unwrap();
+        let ranges: Vec<_> = lost.iter().map(|it| (it.from.0, it.to.0)).collect();
+        assert_eq!(ranges, [(3 * OFFSETS_PER_FRAME, 5 * OFFSETS_PER_FRAME)]);
     }
+}
+
+fn copy_at(machine: &Machine, log: &MemoryLog, offset: u64) -> CopyResult {
+    let (log, offsets, anchor) = (log.clone(), Offset(offset)..Offset(u64::MAX), None);
+    machine.run(async move { log.read_copy(&CopyRequest { offsets, anchor }).await })
+}
+
+#[test]
+fn a_source_reports_the_cause_and_the_end_of_a_gap() {
+    let (mut machine, _) = filled(1, 1);
     let (log, _) = machine.restart();
-    (2..5).for_each(|frame| flip(&machine, 0, frame));
-    let reader = log.clone();
-    machine.run(async move { reader.scrub(Offset::ZERO, 128 << 10).await.unwrap_err() });
-    let lost = skip_with(&machine, &log, &source).unwrap();
-    let ranges: Vec<_> = lost.iter().map(|it| (it.from.0, it.to.0)).collect();
-    assert_eq!(ranges, [(3 * OFFSETS_PER_FRAME, 5 * OFFSETS_PER_FRAME)]);
+    let path = segments(&machine).remove(0).0;
+    let check_gap = |cause| {
+        let gap = copy_at(&machine, &log, 0).unwrap_err();
+        assert_eq!(gap.cause, cause);
+        assert!(copy_at(&machine, &log, gap.end.0).is_ok());
+        gap.end
+    };
+    machine.disk.set_unreadable(&path, Some(0)).unwrap();
+    let block_end = check_gap(GapCause::Unreadable);
+    assert!(copy_at(&machine, &log, block_end.0 - 1).is_err());
+    machine.disk.set_unreadable(&path, None).unwrap();
+    machine.disk.fail(Operation::Open, 0);
+    let segment_end = check_gap(GapCause::DiskError);
+    assert!(block_end < segment_end && copy_at(&machine, &log, 0).is_ok());
+    flip(&machine, 0, 0);
+    assert_eq!(check_gap(GapCause::Missing), Offset(OFFSETS_PER_FRAME));
+    remove_first_segment(&machine);
+    assert_eq!(check_gap(GapCause::Missing), segment_end);
+}
+
+#[test]
+fn a_damaged_source_searches_its_segment_only_once() {
+    let mut machine = Machine::new(1, TopicSettings::default());
+    let (log, _) = machine.open();
+    for _ in 0..200 {
+        (0..100).for_each(|_| _ = append(&log, log.accepted_end().0));
+        machine.write(&log);
+    }
+    let last = log.accepted_end().0 - OFFSETS_PER_FRAME;
+    flip(&machine, 0, 0);
+    let (log, _) = machine.restart();
+    copy_at(&machine, &log, 0).unwrap_err();
+    let [(first, copy), _, (second, second_copy)] = [last, 10, last].map(|offset| {
+        let before = machine.disk.io_points();
+        let copy = copy_at(&machine, &log, offset).unwrap();
+        (machine.disk.io_points() - before, copy)
+    });
+    assert!(
+        2 * second < first && copy == second_copy,
+        "{first}, {second}"
+    );
+}
+
+#[test]
+fn a_skip_copies_from_a_source_that_starts_inside_the_missing_range() {
+    // The second start is inside a batch.
+    for start in [Offset(50), Offset(55)] {
+        let ((mut machine, _), (other, source)) = (filled(1, 1), filled(2, 1));
+        let retained =
+            ReplicaRun::check(ID, vec![other.read_all(&source, Offset(50)).into()]).unwrap();
+        let log = source.clone();
+        other.run(async move {
+            log.reset(Offset(50)).await.unwrap();
+            log.append_replica(now(), &retained).unwrap();
+            log.write_pending().await;
+            log.set_log_start(start).await.unwrap();
+        });
+        remove_first_segment(&machine);
+        let (log, _) = machine.restart();
+        let lost = skip_with(&machine, &log, &source).unwrap();
+        assert_eq!(
+            Vec::from_iter(lost.iter().map(|it| (it.from.0, it.to.0))),
+            [(0, 50)]
+        );
+        check(&machine, &log, &lost, END);
+    }
+}
+
+/// Skips until the scrubber finds no more damage. Returns `None` after an error.
+async fn skip_all(log: MemoryLog, source: MemoryLog) -> Option<()> {
+    for _ in 0..4 {
+        if repair(log.clone(), source.clone()).await.is_some() {
+            return Some(());
+        }
+        log.skip_unavailable(&[], Some(&Source(source.clone())))
+            .await
+            .ok()?;
+    }
+    None
+}
+
+#[test]
+fn a_crash_or_a_disk_error_at_any_point_of_a_skip_loses_only_what_the_source_lacks() {
+    let (mut other, _) = filled(0, 1);
+    flip(&other, 0, 3);
+    flip(&other, 2, 1);
+    let (source, _) = other.restart();
+    let errors = [
+        Operation::Open,
+        Operation::Write,
+        Operation::Sync,
+        Operation::Rename,
+        Operation::SyncDir,
+    ];
+    let errors = errors
+        .into_iter()
+        .flat_map(|it| (0..12).map(move |point| (Some(it), point)));
+    for (error, point) in errors.chain((0..).map(|point| (None, point))) {
+        let (mut machine, _) = filled(point, 1);
+        (1..3).for_each(|frame| flip(&machine, 2, frame));
+        remove_first_segment(&machine);
+        let (mut log, _) = machine.restart();
+        match error {
+            Some(operation) => machine.disk.fail(operation, point),
+            None => machine.disk.crash_after(point),
+        }
+        let finished = machine
+            .tasks
+            .block_on(skip_all(log.clone(), source.clone()));
+        let is_finished = matches!(finished, Ok(Some(())));
+        if error.is_none() || is_finished || matches!(log.latch_reason(), Some(Latch::Failed(_))) {
+            machine.disk = machine.disk.crash(&mut fastrand::Rng::with_seed(point));
+            (log, _) = machine.restart();
+        }
+        let finished = machine.run(skip_all(log.clone(), source.clone()));
+        assert!(
+            finished.is_some(),
+            "{error:?} at {point}: {:?}",
+            log.latch_reason()
+        );
+        let lost = log.lost();
+        let lengths = Vec::from_iter(lost.iter().map(|it| it.to.0 - it.from.0));
+        assert_eq!(lengths, [OFFSETS_PER_FRAME; 2], "{error:?} at {point}");
+        check(&machine, &log, &lost, END);
+        if error.is_none() && is_finished {
+            return assert!(point > 20);
+        }
+    }
 }

@@ -447,6 +447,12 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 anchor: None,
                 skip: 0,
             }))),
+            request(Request::Logs(Box::new(millrace_wire::LogRequest::Find {
+                log,
+                from: millrace_model::Offset(0),
+                to: millrace_model::Offset(1),
+                anchor: None,
+            }))),
             request(Request::DeadLetters(Box::new((log, Vec::new())))),
             request(Request::AppendLetters(Box::new(
                 millrace_wire::LetterBatch {

@@ -198,7 +198,7 @@ async fn handle_request(
                     caller.authorize(Operation::Alter, Resource::CLUSTER)?
                 }
                 _ if caller.broker().is_none() => return Err(super::peers::not_a_broker()),
-                LogRequest::Describe(_) | LogRequest::Read { .. } => {}
+                LogRequest::Describe(_) | LogRequest::Read { .. } | LogRequest::Find { .. } => {}
             }
             let response = recovery::respond(shard, *request).await?;
             Ok(Response::Logs(Box::new(response)))

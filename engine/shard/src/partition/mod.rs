@@ -38,6 +38,7 @@ mod report_filter;
 mod role;
 mod sequences;
 mod settlement;
+mod sources;
 mod stats;
 mod tier_status;
 mod waiting;
@@ -79,7 +80,6 @@ pub use held_back::BlockingTransaction;
 use journaling::Member;
 pub use journaling::{JournalGroup, Journaling, Journals};
 pub(crate) use other_copies::RESTART_TIMEOUT;
-pub(crate) use rebuild::{CopyResponse, OtherReplica, OtherReplicas, Sources};
 pub use records::{BatchRejection, ValidationLevel, ValidationSampler};
 pub use remote::{
     Access, LogRead, RecordLocation, RemoteReadFailure, RemoteReadStats, RemoteReader, time_of,
@@ -92,6 +92,7 @@ use report_filter::ReportFilter;
 pub(crate) use role::BucketEnd;
 use role::RoleState;
 pub use sequences::{stamp_of, stamp_of_frame};
+pub(crate) use sources::{CopyResponse, OtherReplica, OtherReplicas, Sources};
 use stats::PartitionStats;
 pub use stats::ProducedTotals;
 use tier_status::UploadLink;

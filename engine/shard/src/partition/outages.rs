@@ -14,8 +14,12 @@ use super::other_copies::RESTART_TIMEOUT;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Failure {
     Offline,
-    /// It is online, but the read at this offset failed.
-    Read(Offset),
+    /// It is online, but did not serve the read at this offset.
+    NoResponse(Offset),
+    /// Its disk failed, first for the read at this offset.
+    Disk(Offset),
+    /// It has unreadable blocks.
+    Unreadable,
 }
 
 #[derive(Clone, Copy)]
@@ -25,7 +29,7 @@ struct Outage {
 }
 
 #[derive(Default)]
-pub(super) struct Outages(RefCell<BTreeMap<(BrokerId, Failure), Outage>>);
+pub(crate) struct Outages(RefCell<BTreeMap<(BrokerId, Failure), Outage>>);
 
 impl Outages {
     /// Forgets the reads that have not failed since the last call, and may be possible by now.
@@ -50,10 +54,12 @@ impl Outages {
         }
     }
 
-    pub(super) fn record_success(&self, broker: BrokerId, offset: Offset) {
-        for failure in [Failure::Offline, Failure::Read(offset)] {
-            self.0.borrow_mut().remove(&(broker, failure));
-        }
+    pub(super) fn record_response(&self, broker: BrokerId) {
+        self.0.borrow_mut().remove(&(broker, Failure::Offline));
+    }
+
+    pub(super) fn contains(&self, broker: BrokerId, failure: Failure) -> bool {
+        self.0.borrow().contains_key(&(broker, failure))
     }
 
     pub(super) fn has_timed_out(&self, broker: BrokerId, failure: Failure, now: Instant) -> bool {
@@ -68,22 +74,22 @@ impl Outages {
 
 #[cfg(test)]
 mod tests {
-    use super::Failure::{Offline, Read};
+    use super::Failure::{NoResponse, Offline};
     use super::*;
 
-    const READ: Failure = Read(Offset(10));
+    const READ: Failure = NoResponse(Offset(10));
 
     /// Returns whether `last` times out after the earlier results, which are half a timeout apart.
-    fn times_out(earlier: [Result<u64, Failure>; 2], last: Failure) -> bool {
+    fn times_out(earlier: [Result<(), Failure>; 2], last: Failure) -> bool {
         let (outages, broker, mut now) = (Outages::default(), BrokerId(1), millrace_runtime::now());
         for result in earlier {
             outages.record_failure(BrokerId(2), last, now);
             match result {
-                Ok(offset) => outages.record_success(broker, Offset(offset)),
+                Ok(()) => outages.record_response(broker),
                 Err(failure) => outages.record_failure(broker, failure, now),
             }
             if last != Offline {
-                outages.record_success(broker, Offset::ZERO);
+                outages.record_response(broker);
             }
             outages.forget_stale_reads();
             now += RESTART_TIMEOUT / 2;
@@ -95,9 +101,8 @@ mod tests {
     #[test]
     fn a_read_times_out_only_if_its_retries_have_failed() {
         assert!(times_out([Err(READ); 2], READ));
-        assert!(!times_out([Err(READ); 2], Read(Offset(20))));
-        assert!(!times_out([Err(READ), Ok(10)], READ));
-        assert!(!times_out([Err(READ), Ok(20)], READ));
+        assert!(!times_out([Err(READ); 2], NoResponse(Offset(20))));
+        assert!(!times_out([Err(READ), Ok(())], READ));
         assert!(!times_out([Err(Offline); 2], READ));
     }
 
@@ -105,6 +110,6 @@ mod tests {
     fn an_offline_replica_times_out_unless_it_has_responded() {
         assert!(times_out([Err(Offline); 2], Offline));
         assert!(times_out([Err(READ); 2], Offline));
-        assert!(!times_out([Err(Offline), Ok(20)], Offline));
+        assert!(!times_out([Err(Offline), Ok(())], Offline));
     }
 }

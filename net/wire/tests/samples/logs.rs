@@ -1,11 +1,11 @@
 //! Messages that compare, copy and verify logs.
 
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::{GapCause, LeaderEpoch, Offset};
 use millrace_wire::{
     LogDescription, LogRequest, LogResponse, LogState, Request, Response, ScrubProgress,
 };
 
-pub(super) fn requests() -> [(&'static str, Request); 3] {
+pub(super) fn requests() -> [(&'static str, Request); 4] {
     let log = super::log();
     let read = LogRequest::Read {
         log,
@@ -21,11 +21,20 @@ pub(super) fn requests() -> [(&'static str, Request); 3] {
         ),
         ("logs.read", read),
         ("logs.scrub", LogRequest::Scrub { start: true }),
+        (
+            "logs.find",
+            LogRequest::Find {
+                log,
+                from: Offset(1),
+                to: Offset(2),
+                anchor: Some((Offset(3), LeaderEpoch(4))),
+            },
+        ),
     ];
     samples.map(|(name, request)| (name, Request::Logs(Box::new(request))))
 }
 
-pub(super) fn responses() -> [(&'static str, Response); 3] {
+pub(super) fn responses() -> [(&'static str, Response); 4] {
     let open = LogState::Open(LogDescription {
         start: Offset(1),
         end: Offset(2),
@@ -55,6 +64,10 @@ pub(super) fn responses() -> [(&'static str, Response); 3] {
             },
         ),
         ("logs.scrub", LogResponse::Scrub(progress)),
+        (
+            "logs.gap",
+            LogResponse::Gap(GapCause::Unreadable.until(Offset(1))),
+        ),
     ];
     samples.map(|(name, response)| (name, Response::Logs(Box::new(response))))
 }

@@ -150,7 +150,9 @@ impl NativeApi {
             Request::Restore(_) | Request::Mirror(_) => Self::AlterCluster,
             Request::Logs(request) => match **request {
                 LogRequest::Scrub { .. } => Self::AlterCluster,
-                LogRequest::Describe(_) | LogRequest::Read { .. } => Self::InterBroker,
+                LogRequest::Describe(_) | LogRequest::Read { .. } | LogRequest::Find { .. } => {
+                    Self::InterBroker
+                }
             },
             Request::Cluster(requested) => Self::for_cluster_request(requested),
             Request::Transaction(request) => match **request {

@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use millrace_model::{ErrorCode, FrameHeader, LogId, Offset};
+use millrace_model::{ErrorCode, FrameHeader, Gap, GapCause, LogId, Offset};
 use millrace_replication::Rejection;
-use millrace_storage::CopyRequest;
+use millrace_storage::{CopyRequest, CopyResult};
 use millrace_tier::{Bucket, Priority, Seek, TierError, find, load_head, load_object};
 
 use super::PeerReplicas;
@@ -30,7 +30,11 @@ pub(in crate::shard) async fn repair_only_replica(
         skip_damage(name, log, None).await;
     }
     // A rebuild also separates a damaged compacted segment from the leftovers that it overlaps.
-    let sources = Sources::new(Rc::new(PeerReplicas(Rc::downgrade(shard))), log.id());
+    let sources = Sources::new(
+        Rc::new(PeerReplicas(Rc::downgrade(shard))),
+        log.id(),
+        Rc::default(),
+    );
     while log.has_damage() && matches!(log.rebuild(&sources).await, Ok(Some(_))) {}
     if log.has_damage() && sources.bucket_error.borrow().is_none() {
         skip_damage(name, log, Some(&sources)).await;
@@ -42,37 +46,47 @@ pub(in crate::shard) async fn repair_only_replica(
         .map_or(Ok(()), Err)
 }
 
-/// Returns an object's frames from the one with the first requested offset, or none.
+/// Returns an object's frames from the one with the first requested offset.
 pub(super) async fn read(
     shard: &Shard,
     log: LogId,
     request: &CopyRequest,
-) -> Result<Vec<u8>, Rejection> {
+) -> Result<CopyResult, Rejection> {
+    let mut gap = GapCause::Missing.until(request.offsets.end);
     let is_tiered = shard.metadata.settings(log).is_ok_and(|it| it.tiers());
     let Some(bucket) = shard.tiering().bucket().filter(|_| is_tiered) else {
-        return Ok(Vec::new());
+        return Ok(Err(gap));
     };
-    match read_object(&*bucket, log, request).await {
+    match read_object(&*bucket, log, request, &mut gap).await {
         Err(error @ TierError::Bucket(_)) => {
             let message = format!("a damaged log waits for its records in remote storage: {error}");
             Err(Rejection::new(ErrorCode::KafkaStorageError, message))
         }
-        frames => Ok(frames.unwrap_or_default()),
+        frames => Ok(frames.unwrap_or_default().ok_or(gap)),
     }
 }
 
+/// Shortens `gap` at each step of the lookup, in case the next object is missing or damaged.
 async fn read_object(
     bucket: &dyn Bucket,
     log: LogId,
     request: &CopyRequest,
-) -> Result<Vec<u8>, TierError> {
+    gap: &mut Gap,
+) -> Result<Option<Vec<u8>>, TierError> {
     let from = request.offsets.start;
-    let Some(head) = load_head(bucket, log, Priority::Read).await? else {
-        return Ok(Vec::new());
+    let mut end_gap_at = |offset: Offset| {
+        if offset > from {
+            gap.end = gap.end.min(offset);
+        }
     };
-    let epoch_at = |offset: Offset| {
-        head.epochs
-            .starts()
+    let Some(head) = load_head(bucket, log, Priority::Read).await? else {
+        return Ok(None);
+    };
+    let epochs = head.epochs.starts();
+    epochs.iter().for_each(|it| end_gap_at(it.start));
+    head.entries.iter().for_each(|it| end_gap_at(it.base()));
+    let epoch_at = |offset| {
+        epochs
             .iter()
             .rfind(|it| it.start <= offset)
             .map(|it| it.epoch)
@@ -82,8 +96,9 @@ async fn read_object(
         .is_none_or(|(at, epoch)| [epoch_at(at), epoch_at(from)].contains(&Some(epoch)));
     let entry = find(bucket, &head, Seek::Offset(from), Priority::Read).await?;
     let Some(entry) = entry.filter(|it| matches && it.base() <= from) else {
-        return Ok(Vec::new());
+        return Ok(None);
     };
+    end_gap_at(entry.end);
     let (_, object) = load_object(bucket, log, &entry, Priority::Read).await?;
     let mut frames = &object[..];
     while let Ok(header) = FrameHeader::parse(frames, log.checksum_seed())
@@ -91,5 +106,5 @@ async fn read_object(
     {
         frames = &frames[header.len()..];
     }
-    Ok(frames.to_vec())
+    Ok(Some(frames.to_vec()))
 }

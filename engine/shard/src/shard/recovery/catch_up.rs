@@ -257,15 +257,8 @@ async fn append(
             anchor: end.0.checked_sub(1).map(Offset).zip(last_epoch),
         };
         let frames = match read(shard, plan.broker, plan.log, request).await {
-            Ok(frames) => frames,
-            Err(rejection)
-                if matches!(
-                    rejection.code,
-                    ErrorCode::KafkaStorageError | ErrorCode::OffsetOutOfRange
-                ) =>
-            {
-                return Ok(Outcome::Unusable);
-            }
+            Ok(Ok(frames)) => frames,
+            Ok(Err(_)) => return Ok(Outcome::Unusable),
             // A replica that does not respond must not be made the leader.
             Err(_) => {
                 sleep(RETRY_DELAY).await;

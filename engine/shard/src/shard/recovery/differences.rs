@@ -96,7 +96,8 @@ async fn compare_from(
         anchor: None,
     };
     let local = log.read_copy(&request).await.unwrap_or_default();
-    let other = read(shard, broker, id, request).await.unwrap_or_default();
+    let other = read(shard, broker, id, request).await;
+    let other = other.ok().and_then(Result::ok).unwrap_or_default();
     shard.replicas().throttle_reader(other.len()).await;
     let (mut local, mut other) = (frames(&local, id).peekable(), frames(&other, id).peekable());
     let mut reached = from;

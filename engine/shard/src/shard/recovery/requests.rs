@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_macros::boxed;
 use millrace_model::{
-    BrokerId, ErrorCode, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId, sort,
+    BrokerId, ErrorCode, GapCause, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId, sort,
 };
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, Cluster, DiskFault};
 use millrace_replication::partition::OtherLog;
 use millrace_runtime::sleep;
-use millrace_storage::CopyRequest;
+use millrace_storage::{CopyRequest, CopyResult};
 use millrace_wire::{
     LogDescription, LogRequest, LogResponse, LogState, MAX_MESSAGE_LEN, Request, Response,
 };
@@ -25,6 +25,9 @@ use crate::shard::Shard;
 /// A description comes from memory, while a read may have to search a segment.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A gap of unknown length is assumed to cover one of this many parts of the requested range.
+const GAP_PROBES: u64 = 16;
 
 /// Maximum bytes of frames in one response.
 const MAX_RESPONSE_LEN: usize = MAX_MESSAGE_LEN / 2;
@@ -55,17 +58,29 @@ pub async fn respond(shard: &Rc<Shard>, request: LogRequest) -> Result<LogRespon
             anchor,
             skip,
         } => {
-            let request = CopyRequest {
-                offsets: from..to,
-                anchor,
-            };
-            let read = async move |owner: Rc<Shard>| read_local(&owner, log, &request).await;
-            let frames = shard.on(shard.owner(log), read).await??;
-            let rest = frames.get(skip as usize..).unwrap_or_default();
-            Ok(LogResponse::Frames {
-                len: u32::try_from(frames.len()).expect("a frame is below 4 GiB"),
-                bytes: rest[..rest.len().min(MAX_RESPONSE_LEN)].to_vec(),
-            })
+            let offsets = from..to;
+            let copy = read_local(shard, log, CopyRequest { offsets, anchor }).await?;
+            match copy.map_err(|gap| gap.cause) {
+                Err(GapCause::Mismatch) => Err(Rejection::new(
+                    ErrorCode::OffsetOutOfRange,
+                    "the log starts later or has other epochs",
+                )),
+                Err(GapCause::DiskError) => Err(Rejection::new(
+                    ErrorCode::KafkaStorageError,
+                    "the log cannot be read",
+                )),
+                frames => Ok(frames_response(&frames.unwrap_or_default(), skip)),
+            }
+        }
+        LogRequest::Find {
+            log,
+            from,
+            to,
+            anchor,
+        } => {
+            let offsets = from..to;
+            let copy = read_local(shard, log, CopyRequest { offsets, anchor }).await?;
+            Ok(copy.map_or_else(LogResponse::Gap, |frames| frames_response(&frames, 0)))
         }
         LogRequest::Scrub { start } => scrubber::progress(shard, start)
             .await
@@ -103,25 +118,26 @@ fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
 }
 
 async fn read_local(
-    shard: &Shard,
+    shard: &Rc<Shard>,
     log: LogId,
-    request: &CopyRequest,
-) -> Result<Vec<u8>, Rejection> {
-    let closed = || Rejection::new(ErrorCode::ReplicaNotAvailable, "the log is not open");
-    let partition = shard.open_partition(log).ok_or_else(closed)?;
-    let frames = partition.log().read_copy(request).await;
-    partition.repair_if_damaged();
-    let frames =
-        frames.map_err(|error| Rejection::new(ErrorCode::KafkaStorageError, error.to_string()))?;
-    let (log, from) = (partition.log(), request.offsets.start);
-    if frames.is_empty() && !log.has_damage() && !partition.is_lost_at(from) && from < log.ack_end()
-    {
-        return Err(Rejection::new(
-            ErrorCode::OffsetOutOfRange,
-            "the log starts later or has other epochs",
-        ));
+    request: CopyRequest,
+) -> Result<CopyResult, Rejection> {
+    let read = async move |owner: Rc<Shard>| {
+        let partition = owner.open_partition(log)?;
+        let copy = partition.log().read_copy(&request).await;
+        partition.repair_if_damaged();
+        Some(copy)
+    };
+    let copy = shard.on(shard.owner(log), read).await?;
+    copy.ok_or_else(|| Rejection::new(ErrorCode::ReplicaNotAvailable, "the log is not open"))
+}
+
+fn frames_response(frames: &[u8], skip: u32) -> LogResponse {
+    let rest = frames.get(skip as usize..).unwrap_or_default();
+    LogResponse::Frames {
+        len: u32::try_from(frames.len()).expect("a frame is below 4 GiB"),
+        bytes: rest[..rest.len().min(MAX_RESPONSE_LEN)].to_vec(),
     }
-    Ok(frames)
 }
 
 /// Returns the shard that has a broker's replica, if it can be expected to respond.
@@ -155,25 +171,54 @@ pub(super) async fn read(
     broker: BrokerId,
     log: LogId,
     request: CopyRequest,
-) -> Result<Vec<u8>, Rejection> {
-    let mut frames = Vec::new();
-    loop {
-        let part = LogRequest::Read {
+) -> Result<CopyResult, Rejection> {
+    let (from, to, anchor) = (request.offsets.start, request.offsets.end, request.anchor);
+    // An earlier release only has `Read`, which does not report where a gap ends.
+    let guessed_end = from.plus(to.0.saturating_sub(from.0).div_ceil(GAP_PROBES));
+    let (mut part, mut frames) = (
+        LogRequest::Find {
             log,
-            from: request.offsets.start,
-            to: request.offsets.end,
-            anchor: request.anchor,
-            skip: u32::try_from(frames.len()).expect("a frame is below 4 GiB"),
-        };
-        match send(shard, broker, log, part, READ_TIMEOUT).await? {
-            LogResponse::Frames { len, bytes } if len as usize <= MAX_FRAME_LEN => {
+            from,
+            to,
+            anchor,
+        },
+        Vec::new(),
+    );
+    loop {
+        let is_find = matches!(part, LogRequest::Find { .. });
+        match send(shard, broker, log, part, READ_TIMEOUT).await {
+            Ok(LogResponse::Gap(gap)) => return Ok(Err(gap)),
+            Ok(LogResponse::Frames { len: 0, .. }) if frames.is_empty() => {
+                return Ok(Err(GapCause::Missing.until(guessed_end)));
+            }
+            Ok(LogResponse::Frames { len, bytes })
+                if len as usize <= MAX_FRAME_LEN && !bytes.is_empty() =>
+            {
                 frames.extend_from_slice(&bytes);
-                if bytes.is_empty() || frames.len() >= len as usize {
-                    return Ok(frames);
+                if frames.len() >= len as usize {
+                    return Ok(Ok(frames));
                 }
             }
-            _ => return Err(unexpected_response(broker, "it did not send frames")),
+            Ok(_) => return Err(unexpected_response(broker, "it did not send frames")),
+            Err(rejection) => match rejection.code {
+                ErrorCode::InvalidRequest if is_find => {}
+                ErrorCode::OffsetOutOfRange => {
+                    return Ok(Err(GapCause::Mismatch.until(guessed_end)));
+                }
+                ErrorCode::KafkaStorageError => {
+                    return Ok(Err(GapCause::DiskError.until(guessed_end)));
+                }
+                _ => return Err(rejection),
+            },
         }
+        let skip = u32::try_from(frames.len()).expect("a frame is below 4 GiB");
+        part = LogRequest::Read {
+            log,
+            from,
+            to,
+            anchor,
+            skip,
+        };
     }
 }
 

@@ -156,3 +156,11 @@ impl Cluster {
         }
     }
 }
+
+/// Stops all replicas, so that broker 3 is elected first when it returns.
+fn stopped_cluster(topic: Topic, min_in_sync: &str) -> Cluster {
+    let cluster = Cluster::start(1, topic, min_in_sync);
+    cluster.script.reassign(&[3, 2, 1]);
+    REPLICAS.iter().for_each(|it| cluster.script.stop(*it));
+    cluster
+}

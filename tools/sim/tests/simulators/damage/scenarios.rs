@@ -12,7 +12,7 @@ use millrace_storage::disk::Disk;
 use millrace_storage::planted as storage;
 
 use super::standalone::intact_offsets;
-use super::{ALL_LOGS, Cluster, Damage, REPLICAS, Script, Target, Topic, files};
+use super::{ALL_LOGS, Cluster, Damage, REPLICAS, Script, Target, Topic, files, stopped_cluster};
 
 fn assert_fails_only_with_fault(plant: fn(), scenario: impl Fn() + Send + 'static) {
     scenario();
@@ -21,14 +21,6 @@ fn assert_fails_only_with_fault(plant: fn(), scenario: impl Fn() + Send + 'stati
         scenario();
     });
     assert!(planted.join().is_err(), "the planted fault went unnoticed");
-}
-
-/// Stops all replicas, so that broker 3 is elected first when it returns.
-fn stopped_cluster(topic: Topic, min_in_sync: &str) -> Cluster {
-    let cluster = Cluster::start(1, topic, min_in_sync);
-    cluster.script.reassign(&[3, 2, 1]);
-    REPLICAS.iter().for_each(|it| cluster.script.stop(*it));
-    cluster
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use millrace_model::ErrorCode;
+use millrace_model::{BrokerId, ErrorCode};
 use millrace_sim::brokers::tiering::healthy;
 use millrace_storage::disk::memory::Operation;
 use millrace_tier::memory::Faults;
 
-use super::{ALL_LOGS, Damage, Script, Target, files};
+use super::{ALL_LOGS, Cluster, Damage, REPLICAS, Script, Target, Topic, files, stopped_cluster};
 use crate::tiered_replicas::outage;
 
 /// Starts one broker with 40 records, which are both in its active segment and in the bucket.
@@ -85,6 +85,127 @@ fn a_skip_waits_for_a_long_bucket_outage_and_accepts_records_meanwhile() {
     script.bucket().set_faults(healthy());
     script.advance(Duration::from_secs(30));
     assert_eq!(script.read(1, 0..810), Vec::from_iter(0..810));
+}
+
+#[test]
+fn a_skip_copies_the_objects_between_missing_ones() {
+    // Each batch is too large to be merged with another object.
+    const LEN: u64 = 2000;
+    let settings = [("local.retention.ms", "3600000"), ("segment.ms", "3600000")];
+    let script = Script::start_standalone(1, &settings, "log.scrub.interval.ms = 1000");
+    for end in (1..=5).map(|it| it * LEN) {
+        script.produce(end - LEN..end);
+        script.until("the batch is uploaded", || {
+            script.head().tiered_end.0 == end
+        });
+    }
+    let head = script.head();
+    assert_eq!(head.entries.len(), 5);
+    script.stop(1);
+    for entry in [&head.entries[1], &head.entries[3]] {
+        script.bucket().set_object(&entry.key(head.log), None);
+    }
+    for percent in [20, 40, 60] {
+        damage(&script, Damage::Flipped(percent));
+    }
+    script.restart(1);
+    script.advance(Duration::from_secs(5));
+    let served = script.read_remaining(1, 0..5 * LEN, false);
+    let batches = Vec::from_iter(served.chunks(LEN as usize).map(|it| it[0] / LEN));
+    assert_eq!(batches, [0, 2, 4]);
+}
+
+/// Restarts a cluster in which only broker 2 has the first segment, with this damage.
+fn with_one_damaged_copy(damages: &[Damage]) -> Cluster {
+    let cluster = stopped_cluster(Topic::Plain, "2");
+    for broker in [1, 3] {
+        assert!(cluster.damage(broker, Target::Segment(0), Damage::Missing));
+    }
+    for damage in damages {
+        assert!(cluster.damage(2, Target::Segment(0), *damage));
+    }
+    REPLICAS.iter().for_each(|it| cluster.script.restart(*it));
+    cluster
+}
+
+#[test]
+fn a_skip_waits_five_minutes_for_an_unreadable_block_of_another_replica() {
+    for (outage, lost_records) in [(60, 0), (320, 10)] {
+        // The restart empties the caches, which would be another copy.
+        let mut cluster = stopped_cluster(Topic::Plain, "2");
+        REPLICAS.iter().for_each(|it| cluster.script.restart(*it));
+        cluster.script.advance(Duration::from_secs(5));
+        cluster.script.until_in_sync(&[3, 2, 1]);
+        let path = format!("{ALL_LOGS}{}/{:020}.log", cluster.script.metadata().log, 0);
+        [1, 2].iter().for_each(|it| cluster.script.stop(*it));
+        // Recovery stops at the truncated segment, so broker 2 cannot take over.
+        for (broker, damage) in [
+            (3, Damage::Flipped(0)),
+            (2, Damage::Truncated),
+            (1, Damage::Missing),
+        ] {
+            assert!(cluster.damage(broker, Target::Segment(0), damage));
+        }
+        let disk = cluster.script.disk(2);
+        disk.set_unreadable(path.as_ref(), Some(0)).unwrap();
+        cluster.script.advance(Duration::from_secs(5));
+        [1, 2].iter().for_each(|it| cluster.script.restart(*it));
+        cluster.script.advance(Duration::from_secs(outage));
+        assert_eq!(cluster.script.metadata().state.leader, Some(BrokerId(3)));
+        if lost_records == 0 {
+            disk.set_unreadable(path.as_ref(), None).unwrap();
+        }
+        cluster.values.drain(..lost_records);
+        assert_eq!(
+            cluster.script.read_remaining(3, 0..cluster.end, false),
+            cluster.values
+        );
+        cluster.check();
+    }
+}
+
+#[test]
+fn a_skip_keeps_the_only_intact_batch_of_a_replica_that_crashes_meanwhile() {
+    for delay in (0..12).map(|it| Duration::from_millis(4 << it)) {
+        let Cluster { script, end, .. } =
+            with_one_damaged_copy(&[Damage::Flipped(0), Damage::Flipped(70)]);
+        script.advance(delay);
+        script.crash(2);
+        script.advance(Duration::from_secs(15));
+        script.restart(2);
+        assert_eq!(script.produce(end..end + 10), end);
+        for broker in REPLICAS {
+            let expected = Vec::from_iter((10..20).chain(30..end));
+            assert_eq!(
+                script.read_remaining(broker, 0..end, false),
+                expected,
+                "{delay:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_skip_is_repeated_after_a_disk_error() {
+    for file in ["00000000000000000000.clean", "lost-records.new"] {
+        let mut cluster = with_one_damaged_copy(&[Damage::Flipped(0)]);
+        let path = format!("{ALL_LOGS}{}/{file}", cluster.script.view(4).unwrap().log);
+        for broker in REPLICAS {
+            cluster
+                .script
+                .disk(broker)
+                .fail_at(&path, Operation::Write, 0);
+        }
+        // Like any failed write to the log's own files, this one requires a restart.
+        if file == "lost-records.new" {
+            cluster.script.advance(Duration::from_secs(10));
+            REPLICAS
+                .iter()
+                .for_each(|it| cluster.script.restart_if_failed(*it));
+        }
+        cluster.values.drain(..10);
+        cluster.check();
+    }
 }
 
 #[test]

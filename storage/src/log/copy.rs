@@ -1,0 +1,172 @@
+//! Supplies frames for another replica's repair, even if this log is damaged too.
+//!
+//! **Invariants:** these reads take no gate, so two replicas can repair each other concurrently.
+//! A [`Gap`] never covers a frame that a request with the same anchor would return.
+
+use super::Log;
+use super::salvage::READ_LEN;
+use crate::disk::{Disk, DiskError};
+use crate::{ReadError, frames};
+use millrace_model::{Frame, FrameHeader, Gap, GapCause, LeaderEpoch, Offset};
+use std::ops::Range;
+
+/// A replica's request for frames that it lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyRequest {
+    /// The missing offsets.
+    pub offsets: Range<Offset>,
+    /// An offset beside them and its leader epoch. Logs that share it are equal up to there.
+    pub anchor: Option<(Offset, LeaderEpoch)>,
+}
+
+/// One or more consecutive frames, from the one that contains the first requested offset.
+pub type CopyResult = Result<Vec<u8>, Gap>;
+
+impl<D: Disk> Log<D> {
+    /// Reads the first requested frames, even from beyond damage.
+    ///
+    /// # Errors
+    /// A [`Gap`] if this log cannot read the first frame, or has another history.
+    pub async fn read_copy(&self, request: &CopyRequest) -> CopyResult {
+        let Range { start, end } = request.offsets;
+        if let Some(lost) = self.lost_range_at(start) {
+            return Err(GapCause::Missing.until(lost.to));
+        }
+        let failed = |error: DiskError| {
+            tracing::warn!(log = %self.name(), %start, %error, "cannot read records for another replica");
+            GapCause::DiskError.until(end)
+        };
+        let mut gap = match self.read_matching(request).await {
+            Ok(Ok(frames)) => return Ok(frames),
+            Ok(Err(gap)) => gap,
+            Err(error) => failed(error),
+        };
+        if gap.cause == GapCause::Missing && !self.has_damage() && start < self.ack_end() {
+            gap.cause = GapCause::Mismatch;
+        }
+        // Each read covers only one of the places in which frames are stored.
+        let mut boundaries = self.segment_files().await.map_err(failed)?;
+        boundaries.extend([self.ends().stored, self.written_end(), self.ack_end()]);
+        if self.is_partly_recovered() {
+            boundaries.extend(self.journal_runs().iter().map(|(offsets, _)| offsets.start));
+        }
+        boundaries.retain(|it| *it > start);
+        gap.end = boundaries.into_iter().fold(gap.end, Offset::min);
+        Err(gap)
+    }
+
+    async fn read_matching(&self, request: &CopyRequest) -> Result<CopyResult, DiskError> {
+        let Range { start, end } = request.offsets;
+        let end = end.min(self.shared.state.borrow().next_lost(start));
+        let copy = self.read_intact(start..end).await?;
+        let (Ok(frames), Some((anchor, epoch))) = (&copy, request.anchor) else {
+            return Ok(copy);
+        };
+        let anchor_epoch = match self.epoch_at(anchor) {
+            _ if self.first_epoch(frames) == Some(epoch) => return Ok(copy),
+            Some(local_epoch) => Ok(Some(local_epoch)),
+            None => {
+                let anchor = anchor..Offset(anchor.0.saturating_add(1));
+                self.read_intact(anchor)
+                    .await?
+                    .map(|it| self.first_epoch(&it))
+            }
+        };
+        let cause = match anchor_epoch {
+            Ok(local_epoch) if local_epoch == Some(epoch) => return Ok(copy),
+            Ok(_) => GapCause::Missing,
+            Err(gap) => gap.cause,
+        };
+        Ok(Err(
+            cause.until(self.end_of_first_epoch(frames).unwrap_or(end))
+        ))
+    }
+
+    async fn read_intact(&self, offsets: Range<Offset>) -> Result<CopyResult, DiskError> {
+        let end = self.ack_end();
+        if self.is_partly_recovered() && offsets.start >= end {
+            return match self.read_from_file(offsets.clone()).await? {
+                Ok(copy) => Ok(Ok(copy)),
+                Err(gap) => Ok(frames_or(self.read_from_journal(offsets).await?, gap)),
+            };
+        }
+        if self.has_damage() && offsets.start < self.written_end() {
+            return self.read_from_file(offsets).await;
+        }
+        let runs = match self.read_for_replica(offsets.start, READ_LEN, end).await {
+            Err(ReadError::Disk(error)) => return Err(error),
+            Err(ReadError::Damaged { .. }) => return self.read_from_file(offsets).await,
+            runs => runs.unwrap_or_default(),
+        };
+        let seed = self.shared.id.checksum_seed();
+        let is_in_range =
+            |it: &&[u8]| FrameHeader::parse(it, seed).is_ok_and(|it| it.base_offset < offsets.end);
+        let all_frames = runs
+            .iter()
+            .flat_map(|run| frames::iter_frames(run.as_bytes()));
+        let copy = Vec::from_iter(all_frames.take_while(is_in_range)).concat();
+        Ok(frames_or(copy, GapCause::Missing.until(offsets.end)))
+    }
+
+    async fn read_from_file(&self, offsets: Range<Offset>) -> Result<CopyResult, DiskError> {
+        let (mut next, mut copy) = (offsets.start, Vec::new());
+        let mut gap = GapCause::Missing.until(offsets.end);
+        let files = self.segment_files().await?;
+        let Some(base) = files.into_iter().rfind(|it| *it <= next) else {
+            return Ok(Err(gap));
+        };
+        let mut frames = self.intact_frames_from(base, next).await?;
+        while next < offsets.end
+            && let Some(frame) = frames.next().await?
+            && (copy.is_empty() || copy.len() + frame.len() <= READ_LEN)
+        {
+            if frame.header().base_offset > next {
+                gap.end = frame.header().base_offset;
+                break;
+            }
+            copy.extend_from_slice(frame.bytes());
+            next = frame.next_offset();
+        }
+        if frames.error.is_some() {
+            gap.cause = GapCause::Unreadable;
+        }
+        Ok(frames_or(copy, gap))
+    }
+
+    async fn read_from_journal(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
+        let (mut next, mut copy) = (offsets.start, Vec::new());
+        for (header, frame) in self.journaled_frames(offsets, READ_LEN).await? {
+            let fits = copy.is_empty() || copy.len() + frame.len() <= READ_LEN;
+            if header.base_offset > next || !fits {
+                break;
+            }
+            copy.extend(frame);
+            next = header.next_offset();
+        }
+        Ok(copy)
+    }
+
+    fn first_epoch(&self, frames: &[u8]) -> Option<LeaderEpoch> {
+        let header = FrameHeader::parse(frames, self.shared.id.checksum_seed());
+        header.ok().map(|it| it.leader_epoch)
+    }
+
+    /// Returns the end offset of the valid frames at the start of a copy that have the same epoch.
+    pub(super) fn end_of_first_epoch(&self, mut copy: &[u8]) -> Option<Offset> {
+        let (epoch, mut end) = (self.first_epoch(copy)?, None);
+        while let Ok(frame) = Frame::check_stored(copy, self.shared.id.checksum_seed())
+            && frame.header().leader_epoch == epoch
+        {
+            (end, copy) = (Some(frame.next_offset()), &copy[frame.len()..]);
+        }
+        end
+    }
+}
+
+fn frames_or(frames: Vec<u8>, gap: Gap) -> CopyResult {
+    if frames.is_empty() {
+        Err(gap)
+    } else {
+        Ok(frames)
+    }
+}
