@@ -112,24 +112,24 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         end: Offset,
         following: Option<LeaderEpoch>,
     ) -> Result<bool, DiskError> {
-        let last = Offset(end.0.saturating_sub(1));
-        let upper = self.anchor_at(last).or(following.map(|epoch| (end, epoch)));
         while self.next < end {
+            let upper = self.anchor_at(Offset(end.0 - 1));
+            let upper = upper.or(following.map(|epoch| (end, epoch)));
             let (start, mut gap_end) = (self.next, end);
             for (anchor, replicas) in self.attempts(upper) {
                 let offsets = start..end;
-                let unusable_end =
-                    match self.read(CopyRequest { offsets, anchor }, replicas).await? {
-                        Ok(copy) => {
-                            self.add_copy(&copy, end, upper.map(|(_, epoch)| epoch))
-                                .await?;
-                            self.log.end_of_first_epoch(&copy).unwrap_or(start)
-                        }
-                        Err(gap) => gap.end,
-                    };
+                let copy = self.read(CopyRequest { offsets, anchor }, replicas).await?;
+                if let Ok(frames) = &copy {
+                    self.add_copy(frames, end, upper.map(|(_, epoch)| epoch))
+                        .await?;
+                }
                 if self.next > start {
                     break;
                 }
+                let unusable_end = match copy {
+                    Ok(frames) => self.log.end_of_first_epoch(&frames).unwrap_or(start),
+                    Err(gap) => gap.end,
+                };
                 gap_end = gap_end.min(unusable_end);
             }
             if self.next == start {
