@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use millrace_model::{Frame, LeaderEpoch, LogId, Offset, PartitionId, TopicSettings};
+use millrace_model::{Frame, GapCause, LeaderEpoch, LogId, Offset, PartitionId, TopicSettings};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::disk::{BLOCK_LEN, Disk as _, Durability, File as _, OpenMode};
 use millrace_storage::{
@@ -760,13 +760,34 @@ fn journal_records_after_damage_are_backed_up_and_served_to_replicas() {
     }
 }
 
-fn base_offsets(mut frames: &[u8]) -> Vec<u64> {
-    let mut offsets = Vec::new();
-    while let Ok(frame) = Frame::check_stored(frames, ID.checksum_seed()) {
-        offsets.push(frame.header().base_offset.0);
-        frames = &frames[frame.len()..];
-    }
-    offsets
+#[test]
+fn a_source_reports_an_unreadable_journal_block() {
+    let machine = Machine::new(29, small());
+    let log = open_journaled_log(&machine);
+    machine.fill(&log, 2);
+    (0..3).for_each(|_| journal(&machine, &log));
+    let segment = format!("/data/logs/{ID}/00000000000000000000.log");
+    machine.disk.flip(segment.as_ref(), 300, 1).unwrap();
+    let (machine, log) = recovered(&machine, 30);
+    let copy_from = |start| {
+        let (log, offsets, anchor) = (log.clone(), Offset(start)..Offset(50), None);
+        let copy =
+            machine.run(async move { log.read_copy(&CopyRequest { offsets, anchor }).await });
+        copy.map(|it| base_offsets(&it))
+    };
+    let file = Path::new("/data/journal/0");
+    machine.disk.set_unreadable(file, Some(3 * 4096)).unwrap();
+    assert_eq!(copy_from(0), Err(GapCause::Missing.until(Offset(10))));
+    assert_eq!(copy_from(20), Ok(vec![20]));
+    assert_eq!(copy_from(30), Err(GapCause::Unreadable.until(Offset(40))));
+    assert_eq!(copy_from(40), Ok(vec![40]));
+    machine.disk.set_unreadable(file, None).unwrap();
+    assert_eq!(copy_from(30), Ok(vec![30, 40]));
+}
+
+fn base_offsets(frames: &[u8]) -> Vec<u64> {
+    let frames = Frame::iter_stored(frames, ID.checksum_seed());
+    frames.map(|it| it.header().base_offset.0).collect()
 }
 
 #[test]

@@ -87,7 +87,7 @@ impl<D: Disk> Log<D> {
         if self.is_partly_recovered() && offsets.start >= end {
             return match self.read_from_file(offsets.clone()).await? {
                 Ok(copy) => Ok(Ok(copy)),
-                Err(gap) => Ok(frames_or(self.read_from_journal(offsets).await?, gap)),
+                Err(gap) => self.read_from_journal(offsets, gap).await,
             };
         }
         if self.has_damage() && offsets.start < self.written_end() {
@@ -133,9 +133,18 @@ impl<D: Disk> Log<D> {
         Ok(frames_or(copy, gap))
     }
 
-    async fn read_from_journal(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
+    /// Reads the frames for a gap in the segment files.
+    async fn read_from_journal(
+        &self,
+        offsets: Range<Offset>,
+        mut gap: Gap,
+    ) -> Result<CopyResult, DiskError> {
         let (mut next, mut copy) = (offsets.start, Vec::new());
-        for (header, frame) in self.journaled_frames(offsets, READ_LEN).await? {
+        let journaled = self.journaled_frames(offsets, READ_LEN).await?;
+        if journaled.unreadable.iter().any(|it| it.contains(&next)) {
+            gap.cause = GapCause::Unreadable;
+        }
+        for (header, frame) in journaled.intact {
             let fits = copy.is_empty() || copy.len() + frame.len() <= READ_LEN;
             if header.base_offset > next || !fits {
                 break;
@@ -143,7 +152,7 @@ impl<D: Disk> Log<D> {
             copy.extend(frame);
             next = header.next_offset();
         }
-        Ok(copy)
+        Ok(frames_or(copy, gap))
     }
 
     fn first_epoch(&self, frames: &[u8]) -> Option<LeaderEpoch> {
@@ -152,14 +161,13 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the end offset of the valid frames at the start of a copy that have the same epoch.
-    pub(super) fn end_of_first_epoch(&self, mut copy: &[u8]) -> Option<Offset> {
-        let (epoch, mut end) = (self.first_epoch(copy)?, None);
-        while let Ok(frame) = Frame::check_stored(copy, self.shared.id.checksum_seed())
-            && frame.header().leader_epoch == epoch
-        {
-            (end, copy) = (Some(frame.next_offset()), &copy[frame.len()..]);
-        }
-        end
+    pub(super) fn end_of_first_epoch(&self, copy: &[u8]) -> Option<Offset> {
+        let epoch = self.first_epoch(copy)?;
+        let frames = Frame::iter_stored(copy, self.shared.id.checksum_seed());
+        let last = frames
+            .take_while(|it| it.header().leader_epoch == epoch)
+            .last()?;
+        Some(last.next_offset())
     }
 }
 

@@ -114,6 +114,14 @@ impl<D: Disk> IntactFrames<D> {
     }
 }
 
+/// The result of [`Log::journaled_frames`].
+#[derive(Default)]
+pub(super) struct JournaledFrames {
+    pub(super) intact: VecDeque<(FrameHeader, Vec<u8>)>,
+    /// The offsets of the runs that failed with an I/O error.
+    pub(super) unreadable: Vec<Range<Offset>>,
+}
+
 impl<D: Disk> Log<D> {
     /// Returns the leader epoch of an offset that recovery has reached.
     #[must_use]
@@ -147,8 +155,8 @@ impl<D: Disk> Log<D> {
         &self,
         offsets: Range<Offset>,
         target_bytes: usize,
-    ) -> Result<VecDeque<(FrameHeader, Vec<u8>)>, DiskError> {
-        let (id, mut found) = (self.shared.id, VecDeque::new());
+    ) -> Result<JournaledFrames, DiskError> {
+        let (id, mut found) = (self.shared.id, JournaledFrames::default());
         let Some(journal) = self
             .shared
             .storage
@@ -166,17 +174,17 @@ impl<D: Disk> Log<D> {
             let (page, range) = match journal.read(&run.frames).await {
                 Err(error) if error.is_medium_error() => {
                     tracing::error!(log = %self.name(), from = %run.run.base, to = %run.run.next, %error, "records in the journal are unreadable");
+                    found.unreadable.push(run.run.base..run.run.next);
                     continue;
                 }
                 read => read?,
             };
-            let mut rest = page.as_ref().get(range).unwrap_or_default();
-            while let Ok(frame) = Frame::check_stored(rest, id.checksum_seed()) {
+            let bytes = page.as_ref().get(range).unwrap_or_default();
+            for frame in Frame::iter_stored(bytes, id.checksum_seed()) {
                 let header = *frame.header();
-                rest = &rest[frame.len()..];
                 if header.next_offset() > next && header.base_offset < offsets.end {
                     (next, len) = (header.next_offset(), len + frame.len());
-                    found.push_back((header, frame.bytes().to_vec()));
+                    found.intact.push_back((header, frame.bytes().to_vec()));
                 }
             }
         }

@@ -214,13 +214,12 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
     /// Adds another replica's frames for as long as they continue the segment.
     async fn add_copy(
         &mut self,
-        mut copy: &[u8],
+        copy: &[u8],
         end: Offset,
         max_epoch: Option<LeaderEpoch>,
     ) -> Result<(), DiskError> {
         let seed = self.log.shared.id.checksum_seed();
-        while let Ok(frame) = Frame::check_stored(copy, seed) {
-            copy = &copy[frame.len()..];
+        for frame in Frame::iter_stored(copy, seed) {
             let header = *frame.header();
             let (base, next, epoch) = (
                 header.base_offset,

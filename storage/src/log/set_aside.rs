@@ -132,7 +132,7 @@ impl<D: Disk> Log<D> {
             && let Some((run, _)) = runs.pop()
         {
             let frames = self.journaled_frames(run.start..run.end.min(end), usize::MAX);
-            journaled = frames.await?.back().and_then(|(it, _)| last_of(*it));
+            journaled = frames.await?.intact.back().and_then(|(it, _)| last_of(*it));
         }
         let files = self.segment_files().await?;
         for base in files.into_iter().rev().filter(|it| *it < end) {
@@ -233,7 +233,7 @@ impl<D: Disk> Log<D> {
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
         let journaled = self.journaled_frames(from..Offset(u64::MAX), usize::MAX);
-        let mut journaled = journaled.await?;
+        let mut journaled = journaled.await?.intact;
         for base in self.files_from(from).await? {
             let mut frames = self.intact_frames(base).await?;
             while let Some(frame) = frames.next().await? {

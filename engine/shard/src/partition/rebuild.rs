@@ -129,7 +129,7 @@ impl Partition {
         let mut backoff = MIN_BACKOFF;
         while self.needs_repair(RepairAction::Skip) && !self.awaits_other_copy() {
             self.repair.outages.forget_stale_reads();
-            let sources = self.sources();
+            let sources = self.sources().map(Sources::for_skip);
             skip_damage(self.name(), &self.log, sources.as_ref().map(|it| it as _)).await;
             let Some(sources) = sources.filter(Sources::has_temporary_failure) else {
                 return true;

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_model::{BrokerId, ErrorCode, GapCause, LogId, sort};
+use millrace_model::{BrokerId, ErrorCode, GapCause, LogId, Offset, sort};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{CopyRequest, CopyResult, ReplicaSource, Replicas};
@@ -21,7 +21,10 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_RETRIES: u32 = 2;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A source's response to a read. `INVALID_REQUEST` comes from an earlier release.
+/// The search for the end of a gap advances by this fraction of the distance covered so far.
+const GAP_STEP_DIVISOR: u64 = 4;
+
+/// A source's response to a read. `INVALID_REQUEST` and empty gaps come from earlier releases.
 pub(crate) type CopyResponse = Pin<Box<dyn Future<Output = Result<CopyResult, Rejection>>>>;
 
 /// A shard's access to the replicas on other brokers.
@@ -64,6 +67,7 @@ pub(crate) struct Sources {
     pub(super) is_lost: Cell<bool>,
     /// Whether a read returned a gap after the failure of a source that a skip waits for.
     has_temporary_failure: Cell<bool>,
+    is_skip: bool,
 }
 
 impl ReplicaSource for Sources {
@@ -92,7 +96,14 @@ impl Sources {
             bucket_error: RefCell::default(),
             is_lost: Cell::new(false),
             has_temporary_failure: Cell::new(false),
+            is_skip: false,
         }
+    }
+
+    /// Enables the search for the end of a gap, which only a skip needs.
+    pub(super) fn for_skip(mut self) -> Self {
+        self.is_skip = true;
+        self
     }
 
     async fn read_any(&self, request: CopyRequest, selection: Replicas) -> CopyResult {
@@ -104,29 +115,62 @@ impl Sources {
                 self.retries.borrow().get(&it.broker).copied().unwrap_or(0),
             )
         });
+        let mut with_unknown_end = Vec::new();
         for replica in replicas {
             match self.read_from(replica.broker, &request).await {
                 Some(Ok(frames)) if replica.is_complete || selection == Replicas::Any => {
                     return Ok(frames);
                 }
                 Some(Err(gap)) => {
-                    gap_end = gap_end.min(gap.end);
+                    match gap.end > request.offsets.start {
+                        true => gap_end = gap_end.min(gap.end),
+                        false => with_unknown_end.push(replica.broker),
+                    }
                     is_lost &= matches!(gap.cause, GapCause::Missing | GapCause::Unreadable);
                 }
                 _ => is_lost = false,
             }
         }
-        match self.replicas.read_bucket(self.log, request).await {
+        match self.replicas.read_bucket(self.log, request.clone()).await {
             Ok(Ok(frames)) => return Ok(frames),
             Ok(Err(gap)) => gap_end = gap_end.min(gap.end),
             Err(error) => *self.bucket_error.borrow_mut() = Some(error),
         }
-        let awaited = self.awaited(RepairAction::Skip, self.started_at);
-        if self.awaits_bucket(RepairAction::Skip) || !awaited.is_empty() {
+        for broker in with_unknown_end {
+            gap_end = self.find_gap_end(broker, &request, gap_end).await;
+        }
+        if self.defers_skip() {
             self.has_temporary_failure.set(true);
         }
         self.is_lost.set(is_lost);
         Err(GapCause::Missing.until(gap_end))
+    }
+
+    /// Finds the offset below `end` at which a replica has frames again, by an exponential search.
+    async fn find_gap_end(
+        &self,
+        broker: BrokerId,
+        request: &CopyRequest,
+        mut end: Offset,
+    ) -> Offset {
+        let (mut missing, mut probe) = (request.offsets.start, request.clone());
+        while missing.plus(1) < end {
+            if !self.is_skip || self.defers_skip() {
+                return missing.plus(1);
+            }
+            let step = (missing.0 - request.offsets.start.0) / GAP_STEP_DIVISOR + 1;
+            probe.offsets.start = missing.plus(step.min((end.0 - missing.0) / 2));
+            match self.read_from(broker, &probe).await {
+                Some(Ok(_)) => end = probe.offsets.start,
+                _ => missing = probe.offsets.start,
+            }
+        }
+        end
+    }
+
+    fn defers_skip(&self) -> bool {
+        self.awaits_bucket(RepairAction::Skip)
+            || !self.awaited(RepairAction::Skip, self.started_at).is_empty()
     }
 
     /// Returns `None` if the replica does not respond, or is no longer read in this attempt.
@@ -230,7 +274,7 @@ impl Sources {
 mod tests {
     use std::future::ready;
 
-    use millrace_model::{Offset, PartitionId, TopicId};
+    use millrace_model::{PartitionId, TopicId};
     use millrace_runtime::Kind;
 
     use super::*;
@@ -284,7 +328,7 @@ mod tests {
                 topic: TopicId([1; 16]),
                 partition: PartitionId(0),
             };
-            let sources = Sources::new(Rc::new(Replica(respond)), log, outages);
+            let sources = Sources::new(Rc::new(Replica(respond)), log, outages).for_skip();
             for start in [10, 15, 20] {
                 let request = CopyRequest {
                     offsets: Offset(start)..Offset(30),
@@ -336,6 +380,42 @@ mod tests {
                 (vec![Some(20), Some(20), None], timed_out.is_none())
             );
         }
+    }
+
+    #[test]
+    fn the_end_of_an_earlier_releases_gap_is_found() {
+        for cause in [GapCause::Missing, GapCause::Mismatch, GapCause::DiskError] {
+            for end in [11, 12, 14, 16, 19, 30] {
+                let outcome = attempt(Some(Failure::Disk(Offset(10))), move |offset| {
+                    Ok((offset >= end)
+                        .then(|| vec![1])
+                        .ok_or(cause.until(Offset(offset))))
+                });
+                let gap_ends = [10, 15, 20].map(|start| (start < end).then_some(end));
+                assert_eq!(outcome, (gap_ends.into(), false), "{cause:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_search_finds_frames_that_cover_a_quarter_of_the_preceding_gap() {
+        for end in 11..30 {
+            let intact = end..=end + (end - 10) / GAP_STEP_DIVISOR;
+            let (gap_ends, _) = attempt(None, move |offset| match intact.contains(&offset) {
+                true => Ok(Ok(vec![1])),
+                false => Ok(Err(GapCause::Missing.until(Offset(offset)))),
+            });
+            assert_eq!(gap_ends[0], Some(end));
+        }
+    }
+
+    #[test]
+    fn a_failure_during_the_search_of_a_gap_defers_a_skip() {
+        let (gap_ends, must_wait) = attempt(None, |offset| match offset {
+            13 => Ok(Err(GapCause::DiskError.until(Offset(offset)))),
+            _ => Ok(Err(GapCause::Missing.until(Offset(offset)))),
+        });
+        assert_eq!((gap_ends[0], must_wait), (Some(14), true));
     }
 
     #[test]

@@ -104,6 +104,15 @@ impl<'a> Frame<'a> {
         Ok(frame)
     }
 
+    /// Returns the stored frames at the start of `bytes`, up to the first invalid one.
+    pub fn iter_stored(mut bytes: &'a [u8], seed: u32) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || {
+            let frame = Self::check_stored(bytes, seed).ok()?;
+            bytes = &bytes[frame.len()..];
+            Some(frame)
+        })
+    }
+
     /// Validates everything except the fields that the broker assigns.
     fn check_consistency(bytes: &'a [u8], seed: u32) -> Result<Self, FrameError> {
         let header = FrameHeader::parse(bytes, seed)?;

@@ -99,7 +99,8 @@ async fn compare_from(
     let other = read(shard, broker, id, request).await;
     let other = other.ok().and_then(Result::ok).unwrap_or_default();
     shard.replicas().throttle_reader(other.len()).await;
-    let (mut local, mut other) = (frames(&local, id).peekable(), frames(&other, id).peekable());
+    let [mut local, mut other] =
+        [&local, &other].map(|it| Frame::iter_stored(it, id.checksum_seed()).peekable());
     let mut reached = from;
     while let (Some(a), Some(b)) = (local.peek(), other.peek()) {
         if is_uncompacted(a) && is_uncompacted(b) && a.bytes() != b.bytes() {
@@ -112,14 +113,6 @@ async fn compare_from(
     (reached > from)
         .then_some(reached)
         .ok_or(Mismatch::Unavailable(broker, from))
-}
-
-fn frames(mut bytes: &[u8], log: LogId) -> impl Iterator<Item = Frame<'_>> {
-    std::iter::from_fn(move || {
-        let frame = Frame::check_stored(bytes, log.checksum_seed()).ok()?;
-        bytes = &bytes[frame.len()..];
-        Some(frame)
-    })
 }
 
 /// Returns whether compaction has left a frame unchanged.

@@ -26,9 +26,6 @@ use crate::shard::Shard;
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A gap of unknown length is assumed to cover one of this many parts of the requested range.
-const GAP_PROBES: u64 = 16;
-
 /// Maximum bytes of frames in one response.
 const MAX_RESPONSE_LEN: usize = MAX_MESSAGE_LEN / 2;
 
@@ -166,6 +163,8 @@ pub(super) async fn describe(
 }
 
 /// Reads frames from a broker's replica. The caller must validate them.
+///
+/// An earlier release only has `Read`, which does not report where a gap ends. Its gaps are empty.
 pub(super) async fn read(
     shard: &Shard,
     broker: BrokerId,
@@ -173,8 +172,6 @@ pub(super) async fn read(
     request: CopyRequest,
 ) -> Result<CopyResult, Rejection> {
     let (from, to, anchor) = (request.offsets.start, request.offsets.end, request.anchor);
-    // An earlier release only has `Read`, which does not report where a gap ends.
-    let guessed_end = from.plus(to.0.saturating_sub(from.0).div_ceil(GAP_PROBES));
     let (mut part, mut frames) = (
         LogRequest::Find {
             log,
@@ -189,7 +186,7 @@ pub(super) async fn read(
         match send(shard, broker, log, part, READ_TIMEOUT).await {
             Ok(LogResponse::Gap(gap)) => return Ok(Err(gap)),
             Ok(LogResponse::Frames { len: 0, .. }) if frames.is_empty() => {
-                return Ok(Err(GapCause::Missing.until(guessed_end)));
+                return Ok(Err(GapCause::Missing.until(from)));
             }
             Ok(LogResponse::Frames { len, bytes })
                 if len as usize <= MAX_FRAME_LEN && !bytes.is_empty() =>
@@ -202,12 +199,8 @@ pub(super) async fn read(
             Ok(_) => return Err(unexpected_response(broker, "it did not send frames")),
             Err(rejection) => match rejection.code {
                 ErrorCode::InvalidRequest if is_find => {}
-                ErrorCode::OffsetOutOfRange => {
-                    return Ok(Err(GapCause::Mismatch.until(guessed_end)));
-                }
-                ErrorCode::KafkaStorageError => {
-                    return Ok(Err(GapCause::DiskError.until(guessed_end)));
-                }
+                ErrorCode::OffsetOutOfRange => return Ok(Err(GapCause::Mismatch.until(from))),
+                ErrorCode::KafkaStorageError => return Ok(Err(GapCause::DiskError.until(from))),
                 _ => return Err(rejection),
             },
         }
