@@ -7,7 +7,7 @@ millrace_model::planted_faults! {
     /// After a restart, a majority elects a leader although another voter has a longer log.
     RestartTrustsMajority,
     /// The in-sync set is changed without checking the partition epoch.
-    BlindAlterPartition,
+    PartitionEpochNotChecked,
     /// A fenced replica may enter the in-sync set.
     FencedInSync,
     /// A new leader reuses the previous leader epoch.
@@ -15,9 +15,9 @@ millrace_model::planted_faults! {
     /// Any active replica is elected, whether in sync or not.
     UncleanElection,
     /// A voter whose broker is being decommissioned keeps voting.
-    LeaverVotes,
+    DecommissionedBrokerVotes,
     /// The quorum membership changes again before the previous change is committed.
-    HastyMembership,
+    OverlappingMembershipChanges,
     /// A broker with a disk fault keeps its leaderships and stays in sync.
     DiskFaultIgnored,
     /// A replica that is recreated after the loss of its directory stays eligible for election.

@@ -166,7 +166,7 @@ fn settings_are_limited_one_by_one_and_together() {
     let rejection = request(&mut state, throttle(0, max_entries + 1)).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidConfig);
     let Ok(Command::AlterConfigs { changes, .. }) = state.plan(throttle(0, max_entries)) else {
-        panic!("the longest value is refused");
+        panic!("the longest value is rejected");
     };
     let max_topics = (MAX_SETTINGS_LEN / (THROTTLED.len() + MAX_SETTING_LEN)) as u32;
     for number in 1..=max_topics + 1 {

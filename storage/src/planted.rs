@@ -15,21 +15,21 @@ millrace_model::planted_faults! {
     /// Compaction treats keys with the same first byte as equal.
     ConfusedKeys,
     /// Compaction removes a tombstone in the first pass that sees it.
-    HastyDeletion,
+    TombstoneRemovedEarly,
     /// Compaction removes the old segments before the new one is renamed.
     RemovedFirst,
     /// Frames sent to followers are rolled back on a full disk, and their offsets are reused.
-    TakenBackFromReplicas,
+    ReplicatedFramesRolledBack,
     /// Records that were acknowledged from memory cannot be deleted.
     CachedNotDeleted,
     /// The last stable offset passes a marker that may still be truncated.
-    HastyStableOffset,
+    StableOffsetBeforeCommit,
     /// A transaction that is open at a segment's end is forgotten after a restart.
     ForgottenTransaction,
     /// A segment's index omits its last aborted transaction.
     ShortAbortedList,
     /// Compaction removes markers while their transactions still have records.
-    HastyMarkers,
+    MarkersRemovedEarly,
     /// A marker ends any open transaction of its producer, even one with a later epoch.
     MarkerForAnyEpoch,
     /// Frames are acknowledged before their journal write completes.
@@ -41,11 +41,11 @@ millrace_model::planted_faults! {
     /// The tail of a journal write ignores earlier writes that are still queued.
     JournalForgetsQueued,
     /// A truncation does not invalidate the log's journal runs.
-    JournalOutlivesCut,
+    JournalOutlivesTruncation,
     /// A log's write headers confirm data that is durable only in the journal.
     JournaledInHeaders,
     /// Frames handed to the journal are rolled back, and their offsets are reused.
-    JournaledTakenBack,
+    JournaledFramesRolledBack,
     /// The runs of a broken or closed log block their journal chunk forever.
     JournalKeepsStuck,
     /// A log releases its journal runs once they are written, before they are synced.
@@ -53,7 +53,7 @@ millrace_model::planted_faults! {
     /// Recovery accepts the first runs of a torn journal write.
     JournalTakesTorn,
     /// Replay ignores a gap before a log's journal records.
-    JournalHolesPassed,
+    JournalGapIgnored,
     /// Not all journals are found after a change of the number of cores.
     JournalLeftOut,
     /// Draining a journal re-creates the directory of a deleted log.

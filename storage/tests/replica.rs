@@ -513,7 +513,7 @@ fn a_full_disk_does_not_roll_back_replicated_records() {
     #[cfg(debug_assertions)]
     {
         use millrace_storage::planted::{Planted, plant};
-        plant(Some(Planted::TakenBackFromReplicas));
+        plant(Some(Planted::ReplicatedFramesRolledBack));
         let is_noticed = (0..20).any(rolls_back_replicated_records);
         plant(None);
         assert!(is_noticed, "a rollback of replicated records is detected");

@@ -7,7 +7,7 @@ millrace_model::planted_faults! {
     /// Requests that wait for replication are not notified when the partition is removed.
     UnnotifiedWaiters,
     /// A batch rolled back after a full disk counts as stored once its offsets are assigned again.
-    TakenBackCounts,
+    RolledBackCountsAsStored,
     /// Opening a replica's log is not retried after a failure.
     FailedOpeningForgotten,
     /// A coordinator whose load has failed is not loaded again.
@@ -21,13 +21,13 @@ millrace_model::planted_faults! {
     /// An `acks=all` batch is acknowledged as soon as the leader has it.
     AckOfLeaderAlone,
     /// A transaction marker is reported as written when only the partition's leader has it.
-    HastyMarker,
+    MarkerAckBeforeCommit,
     /// A broker with outdated metadata keeps its clients.
     OutdatedBrokerServes,
     /// Requests about transactions wait for a direct link.
     NoRelay,
     /// Dead letters are written again although the last stored batch contains them.
-    LastLettersIgnored,
+    DuplicateDeadLetters,
     /// A follower joins the ISR when it has caught up in any one log of a partition.
     JoinWithOneLog,
     /// Only one log of a partition waits for a follower that is joining the ISR.

@@ -166,7 +166,7 @@ impl Cluster {
         if partition.leader != Some(broker) {
             return Err(ErrorCode::InvalidRequest);
         }
-        let is_blind = is_planted(Planted::BlindAlterPartition);
+        let is_blind = is_planted(Planted::PartitionEpochNotChecked);
         if alter.partition_epoch < partition.partition_epoch && !is_blind {
             return Err(ErrorCode::InvalidUpdateVersion);
         }

@@ -287,7 +287,7 @@ impl View<'_> {
 
     fn is_leaving(&self, voter: BrokerId) -> bool {
         match self.cluster.broker(voter) {
-            Some(broker) => broker.cordoned && !is_planted(Planted::LeaverVotes),
+            Some(broker) => broker.cordoned && !is_planted(Planted::DecommissionedBrokerVotes),
             None => self.silence_ms(voter) >= UNREGISTERED_MS,
         }
     }

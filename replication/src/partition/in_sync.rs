@@ -144,7 +144,7 @@ impl InSync {
     /// backoff, so that it no longer yields a deadline.
     pub(super) fn retry(&mut self, now: Timestamp) -> Option<ProposalId> {
         let due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
-        if due(self.not_before) && !is_planted(Planted::PauseWithoutEnd) {
+        if due(self.not_before) && !is_planted(Planted::ExpiredBackoffKept) {
             self.not_before = None;
         }
         if !due(self.pending.as_ref()?.retry_at) {

@@ -478,7 +478,7 @@ impl Leader {
             self.resigned = true;
             effects.push(Effect::Resign);
         } else if durable > ends.durable || streamable > ends.streamable {
-            if !is_planted(Planted::QuietCountsAsLag) {
+            if !is_planted(Planted::IdleTimeCountsAsLag) {
                 for member in self.members.values_mut() {
                     member.on_leader_append(ends.durable, now);
                 }

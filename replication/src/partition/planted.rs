@@ -29,9 +29,9 @@ millrace_model::planted_faults! {
     /// A proposal with an unknown outcome is forgotten.
     ForgottenProposal,
     /// The backoff after a rejected proposal remains a deadline after it has expired.
-    PauseWithoutEnd,
+    ExpiredBackoffKept,
     /// A follower's lag counts from its last report, even if nothing was written since.
-    QuietCountsAsLag,
+    IdleTimeCountsAsLag,
     /// A follower without a session stays in sync for `replica.lag.time.max.ms`.
     DisconnectedStays,
     /// A follower continues its log although compaction has removed tombstones that it lacks.

@@ -123,7 +123,9 @@ impl Quorum {
         let Role::Leader(leader) = &self.role else {
             return Err(self.not_leader());
         };
-        if self.log.membership_at() > self.commit && !is_planted(Planted::HastyMembership) {
+        if self.log.membership_at() > self.commit
+            && !is_planted(Planted::OverlappingMembershipChanges)
+        {
             return Err(ProposalError::ChangeInProgress);
         }
         // Otherwise two successive leaders could each change a different uncommitted membership,

@@ -160,20 +160,20 @@ fn first_violation(plan: impl Fn() -> Plan, seeds: u64) -> Option<String> {
 
 #[test]
 fn a_response_before_durability_is_caught() {
-    let caught = first_violation(
+    let violation = first_violation(
         || Plan::nodes(3).with_driver_fault(DriverFault::PersistsLater),
         1_000,
     );
-    println!("{}", caught.expect("the fault is detected"));
+    println!("{}", violation.expect("the fault is detected"));
 }
 
 #[test]
 fn a_vote_forgotten_in_a_crash_is_caught() {
-    let caught = first_violation(
+    let violation = first_violation(
         || Plan::nodes(3).with_driver_fault(DriverFault::ForgetsVote),
         1_000,
     );
-    println!("{}", caught.expect("the fault is detected"));
+    println!("{}", violation.expect("the fault is detected"));
 }
 
 #[cfg(debug_assertions)]
@@ -184,11 +184,11 @@ mod planted {
 
     fn assert_caught(fault: Planted, plan: Plan, seeds: u64) {
         plant(Some(fault));
-        let caught = first_violation(|| plan, seeds);
+        let violation = first_violation(|| plan, seeds);
         plant(None);
         println!(
             "{}",
-            caught.unwrap_or_else(|| panic!("{fault:?} is not caught"))
+            violation.unwrap_or_else(|| panic!("{fault:?} is not caught"))
         );
     }
 
@@ -198,8 +198,8 @@ mod planted {
     }
 
     #[test]
-    fn an_isr_change_without_a_version_check_is_caught() {
-        assert_caught(Planted::BlindAlterPartition, Plan::nodes(5), 300);
+    fn an_isr_change_without_a_partition_epoch_check_is_caught() {
+        assert_caught(Planted::PartitionEpochNotChecked, Plan::nodes(5), 300);
     }
 
     #[test]
@@ -208,15 +208,15 @@ mod planted {
     }
 
     #[test]
-    fn a_departed_broker_that_votes_is_caught() {
+    fn a_decommissioned_broker_that_votes_is_caught() {
         let plan = Plan::nodes(3).with_automatic_voters(2);
-        assert_caught(Planted::LeaverVotes, plan, 300);
+        assert_caught(Planted::DecommissionedBrokerVotes, plan, 300);
     }
 
     #[test]
     fn overlapping_membership_changes_are_caught() {
         let plan = Plan::nodes(3).with_membership_changes(2);
-        assert_caught(Planted::HastyMembership, plan, 5_000);
+        assert_caught(Planted::OverlappingMembershipChanges, plan, 5_000);
     }
 }
 

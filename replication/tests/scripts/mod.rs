@@ -127,11 +127,11 @@ millrace_testkit::detected_faults! { millrace_replication::partition::planted:
     detects_end_offset_exposed_before_epoch_start: ExposedBeforeEpochStart by leader_high_watermark;
     detects_high_watermark_advance_below_min_isr: TooFewMembers by leader_high_watermark;
     detects_lost_isr_proposal: ForgottenProposal by leader_in_sync_set;
-    detects_wait_for_expired_pause: PauseWithoutEnd by leader_in_sync_set;
+    detects_wait_for_expired_pause: ExpiredBackoffKept by leader_in_sync_set;
 }
 
 millrace_testkit::detected_faults! { millrace_replication::planted:
-    detects_unchecked_partition_epoch: BlindAlterPartition by cluster_alter_partition;
+    detects_unchecked_partition_epoch: PartitionEpochNotChecked by cluster_alter_partition;
     detects_fenced_replica_in_isr: FencedInSync by cluster_alter_partition;
     detects_reused_leader_epoch: ReusedLeaderEpoch by cluster_elections;
     detects_unrequested_unclean_election: UncleanElection by cluster_elections;

@@ -30,7 +30,8 @@ impl RecordFilter {
         };
         let latest = self.key_map.latest_offset(key);
         let is_latest = latest.is_none_or(|latest| latest <= record.offset);
-        let is_expired = self.is_expired(delete_horizon) || is_planted(Planted::HastyDeletion);
+        let is_expired =
+            self.is_expired(delete_horizon) || is_planted(Planted::TombstoneRemovedEarly);
         let is_removable =
             record.is_tombstone && record.offset < self.covered_to.min(self.tombstones_from);
         is_latest && !(is_removable && is_expired)

@@ -75,6 +75,6 @@ impl OpenTransactions {
 
     /// Handles the producer's marker. Returns whether its transaction has retained records.
     pub(crate) fn handle_marker(&mut self, producer: ProducerId) -> bool {
-        self.producers.remove(&producer) && !is_planted(Planted::HastyMarkers)
+        self.producers.remove(&producer) && !is_planted(Planted::MarkersRemovedEarly)
     }
 }

@@ -230,7 +230,7 @@ impl<D: Disk> Log<D> {
             }
             // A run proves durability only up to its first record.
             if run.base > end {
-                if is_planted(Planted::JournalHolesPassed) {
+                if is_planted(Planted::JournalGapIgnored) {
                     continue;
                 }
                 if !should_skip_gaps {

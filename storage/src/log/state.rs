@@ -313,7 +313,8 @@ impl<D: Disk> State<D> {
     /// journal. No write may be in flight.
     pub(crate) fn roll_back_unacknowledged(&mut self) {
         let (written, journaled_end) = (self.appender.written().offset, self.appender.journaled());
-        let was_journaled = journaled_end > written && !is_planted(Planted::JournaledTakenBack);
+        let was_journaled =
+            journaled_end > written && !is_planted(Planted::JournaledFramesRolledBack);
         // Frames that are not rolled back remain available to followers.
         self.reserved_end = match was_journaled {
             true => self.reserved_end.min(journaled_end),

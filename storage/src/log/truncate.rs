@@ -204,7 +204,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn next_generation(&self) -> u32 {
         match self.generation() {
             0 => 0,
-            generation if is_planted(Planted::JournalOutlivesCut) => generation,
+            generation if is_planted(Planted::JournalOutlivesTruncation) => generation,
             generation => generation.checked_add(1).unwrap_or(1),
         }
     }

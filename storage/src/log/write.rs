@@ -147,7 +147,7 @@ impl<D: Disk> Log<D> {
             self.sync_written().await?;
         }
         let is_allocated = self.claim(write.at, write.page.as_ref().len()).await
-            || is_planted(Planted::TakenBackFromReplicas);
+            || is_planted(Planted::ReplicatedFramesRolledBack);
         let write = {
             let mut state = self.shared.state.borrow_mut();
             let header_state = state.header_state();
@@ -339,7 +339,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn on_error(&self, error: &DiskError) {
         let log = self.name();
         let is_streamed = self.shared.state.borrow().has_streamed();
-        if error.is_full() && (!is_streamed || is_planted(Planted::TakenBackFromReplicas)) {
+        if error.is_full() && (!is_streamed || is_planted(Planted::ReplicatedFramesRolledBack)) {
             let mut state = self.shared.state.borrow_mut();
             // Log once each time the disk fills up, because probes fail many times per second.
             if !std::mem::replace(&mut state.is_full_reported, true) {

@@ -28,7 +28,7 @@ impl UnstableTransactions {
 
     /// Records the marker of the transaction that began at `first`.
     pub(super) fn end(&mut self, first: Offset, marker: Offset) {
-        if is_planted(Planted::HastyStableOffset) {
+        if is_planted(Planted::StableOffsetBeforeCommit) {
             self.first_offsets.remove(&first);
             return;
         }

@@ -163,16 +163,16 @@ fn a_reader_sees_the_latest_committed_records_after_compaction() {
 #[test]
 fn planted_faults_are_caught() {
     let faults = [
-        Planted::HastyStableOffset,
+        Planted::StableOffsetBeforeCommit,
         Planted::ForgottenTransaction,
         Planted::ShortAbortedList,
-        Planted::HastyMarkers,
+        Planted::MarkersRemovedEarly,
     ];
     let caught = faults.map(|fault| {
         plant(Some(fault));
         let caught = (0..100).any(|seed| {
             let policy = match fault {
-                Planted::HastyMarkers => CleanupPolicy::Compact,
+                Planted::MarkersRemovedEarly => CleanupPolicy::Compact,
                 _ => CleanupPolicy::Delete,
             };
             catch_unwind(AssertUnwindSafe(|| history(seed, policy))).is_err()

@@ -363,7 +363,7 @@ fn a_restored_log_gets_its_offset_and_open_transactions_atomically() {
 }
 
 millrace_testkit::detected_faults! { millrace_storage::planted:
-    detects_last_stable_offset_past_uncommitted_marker: HastyStableOffset by a_marker_above_the_high_watermark_does_not_move_the_last_stable_offset;
+    detects_last_stable_offset_past_uncommitted_marker: StableOffsetBeforeCommit by a_marker_above_the_high_watermark_does_not_move_the_last_stable_offset;
     detects_incomplete_aborted_transaction_list: ShortAbortedList by aborted_transactions_survive_damaged_footers;
     detects_open_transaction_lost_on_restart: ForgottenTransaction by a_restored_log_gets_its_offset_and_open_transactions_atomically;
 }

@@ -9,6 +9,32 @@ use millrace_replication::planted as metadata;
 use millrace_storage::planted as storage;
 use millrace_transactions::planted as transactions;
 
+/// The names that `--plant` had in earlier releases, and the current ones.
+const ALIASES: &[(&str, &str)] = &[
+    ("AbortedOffsetsCount", "AbortedOffsetsCommitted"),
+    ("AnswerBeforeWritten", "ResponseBeforeWrite"),
+    ("BlindAlterPartition", "PartitionEpochNotChecked"),
+    ("EndOfFollowerTold", "FollowerReportsEndOffset"),
+    ("HastyDeletion", "TombstoneRemovedEarly"),
+    ("HastyMarker", "MarkerAckBeforeCommit"),
+    ("HastyMarkers", "MarkersRemovedEarly"),
+    ("HastyMembership", "OverlappingMembershipChanges"),
+    ("HastyStableOffset", "StableOffsetBeforeCommit"),
+    ("JournalHolesPassed", "JournalGapIgnored"),
+    ("JournalLifeRepeats", "JournalGenerationRepeats"),
+    ("JournalOutlivesCut", "JournalOutlivesTruncation"),
+    ("JournaledTakenBack", "JournaledFramesRolledBack"),
+    ("LastLettersIgnored", "DuplicateDeadLetters"),
+    ("LateAnswerCounts", "LateResponseApplied"),
+    ("LeaverVotes", "DecommissionedBrokerVotes"),
+    ("PauseWithoutEnd", "ExpiredBackoffKept"),
+    ("QuietCountsAsLag", "IdleTimeCountsAsLag"),
+    ("RefusedMarkerIsDone", "RejectedMarkerNotRetried"),
+    ("TakenBackCounts", "RolledBackCountsAsStored"),
+    ("TakenBackFromReplicas", "ReplicatedFramesRolledBack"),
+    ("UntoldWaiters", "UnnotifiedWaiters"),
+];
+
 macro_rules! places {
     ($($variant:ident: $place:ident,)+) => {
         /// A fault in any crate. Faults are planted per thread, at most one in each crate.
@@ -27,7 +53,7 @@ macro_rules! places {
                 let mut names = Vec::new();
                 $(for fault in $place::Planted::ALL {
                     let fault_name = format!("{fault:?}");
-                    if fault_name == name {
+                    if fault_name == name || ALIASES.contains(&(name, &fault_name)) {
                         return Ok(Self::$variant(*fault));
                     }
                     names.push(fault_name);
@@ -54,4 +80,16 @@ places! {
     Metadata: metadata,
     Storage: storage,
     Transactions: transactions,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_alias_names_a_fault() {
+        for (alias, _) in ALIASES {
+            assert!(Planted::by_name(alias).is_ok(), "{alias}");
+        }
+    }
 }

@@ -122,7 +122,7 @@ impl Pending {
             let is_effective =
                 effect == PendingEffect::Effective || is_planted(Planted::MarkerOverridesCommit);
             let is_commit =
-                result == TransactionResult::Commit || is_planted(Planted::AbortedOffsetsCount);
+                result == TransactionResult::Commit || is_planted(Planted::AbortedOffsetsCommitted);
             if is_effective && is_commit {
                 pending.superseded_count = at;
                 committed.push((topic.clone(), partition, value));

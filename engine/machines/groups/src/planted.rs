@@ -11,5 +11,5 @@ millrace_model::planted_faults! {
     /// A transaction's offsets overwrite offsets that were committed later.
     MarkerOverridesCommit,
     /// The offsets of an aborted transaction are committed.
-    AbortedOffsetsCount,
+    AbortedOffsetsCommitted,
 }

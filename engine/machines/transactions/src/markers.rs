@@ -209,7 +209,7 @@ fn classify(code: ErrorCode) -> MarkerOutcome {
         ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => {
             MarkerOutcome::Abandon(code)
         }
-        _ if is_planted(Planted::RefusedMarkerIsDone) => MarkerOutcome::Done,
+        _ if is_planted(Planted::RejectedMarkerNotRetried) => MarkerOutcome::Done,
         // Retry unexpected errors too, because a transaction that never ends blocks all
         // `read_committed` consumers.
         _ => MarkerOutcome::Retry,

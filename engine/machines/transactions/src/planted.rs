@@ -5,7 +5,7 @@ millrace_model::planted_faults! {
     /// Responses are sent before their records are durable.
     ResponseBeforeWrite,
     /// A marker that the leader rejected counts as written.
-    RefusedMarkerIsDone,
+    RejectedMarkerNotRetried,
     /// Markers are sent before the transaction's outcome is durable.
     MarkerBeforeWritten,
     /// A new coordinator does not complete decided transactions.

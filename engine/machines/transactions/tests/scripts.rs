@@ -216,7 +216,7 @@ scripts! {
 
 millrace_testkit::detected_faults! { millrace_transactions::planted:
     detects_response_before_write: ResponseBeforeWrite by durability;
-    detects_missing_retry_of_rejected_marker: RefusedMarkerIsDone by leaders_reject_markers;
+    detects_missing_retry_of_rejected_marker: RejectedMarkerNotRetried by leaders_reject_markers;
     detects_markers_sent_before_prepare_record: MarkerBeforeWritten by durability;
     detects_markers_lost_on_coordinator_move: EndNotResumed by coordinator_moves;
     detects_end_txn_from_another_producer: EpochNotCompared by timeout_tv1;

@@ -152,7 +152,7 @@ async fn resume_after(
     group: &Group,
     mut last: LastLetters,
 ) -> Result<(), Rejection> {
-    if is_planted(Planted::LastLettersIgnored) || is_outdated(shard, queue, &last).await? {
+    if is_planted(Planted::DuplicateDeadLetters) || is_outdated(shard, queue, &last).await? {
         last.offsets.clear();
     }
     group.letter_sequence.set(Sequence(last.next_sequence));

@@ -7,6 +7,7 @@
 //! | `responses` | the API's JSON responses |
 //! | `record` | records for display: text where possible, truncated if long |
 //! | `restore` | requests and responses about restores from an object store |
+//! | `mirror` | requests and reports of `millctl mirror` |
 //! | `query` | the record search language |
 //! | `keys` | the likely partition of a key |
 //! | `health` | the health rules, which `millctl` shares |

@@ -548,7 +548,7 @@ impl Partition {
     /// Fails the unwritten frames that a full disk has rolled back, before the log can assign their
     /// offsets again.
     fn fail_rolled_back(&self) {
-        if self.log.is_latched() && !is_planted(Planted::TakenBackCounts) {
+        if self.log.is_latched() && !is_planted(Planted::RolledBackCountsAsStored) {
             self.settle();
         }
     }

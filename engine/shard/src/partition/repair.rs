@@ -13,7 +13,7 @@ use super::handover::Handover;
 use super::other_copies::OtherCopies;
 use super::outages::Outages;
 
-/// The repair that applies to a replica if its log is damaged, and whether it is in progress.
+/// The repair that applies to a replica if its log is damaged, and whether it is running.
 pub(super) struct RepairState {
     /// Depends on the in-sync set.
     action: Cell<RepairAction>,
@@ -77,7 +77,7 @@ impl RepairState {
             .record_missing(follower, millrace_runtime::now());
     }
 
-    /// Marks a repair as in progress. Returns `false` if one is in progress already.
+    /// Marks a repair as running. Returns `false` if one is already running.
     pub(super) fn begin(&self) -> bool {
         !self.is_running.replace(true)
     }
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_dropped_only_if_no_other_replica_is_known_to_have_them() {
+    fn records_are_skipped_only_if_no_other_replica_is_known_to_have_them() {
         let action_for = |in_sync: &[u32], is_only_replica| {
             let in_sync = in_sync.iter().copied().map(BrokerId).collect();
             RepairAction::for_replica(BrokerId(1), &in_sync, is_only_replica)

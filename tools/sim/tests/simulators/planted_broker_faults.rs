@@ -10,10 +10,10 @@
 //! - `AckBeforeHighWatermark`, in a function that brokers do not call (`AckOfLeaderAlone` is the same in their own code),
 //!   `FallingHighWatermark`, `ForgottenProposal`, `SkippedDivergence` and `SkippedFencing`:
 //!   `replication/tests/partition_simulation/planted.rs`;
-//! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum/mod.rs`;
+//! - `PartitionEpochNotChecked`, `FencedInSync` and `OverlappingMembershipChanges`: `replication/tests/quorum/mod.rs`;
 //! - `LateResponseApplied`: `engine/shard/src/partition/replicas/tests/replication.rs`;
-//! - `TakenBackCounts`: `engine/shard/src/partition/replicas/tests/failing.rs`;
-//! - `TakenBackFromReplicas`, after which a leader resigns: `storage/tests/replica.rs`.
+//! - `RolledBackCountsAsStored`: `engine/shard/src/partition/replicas/tests/failing.rs`;
+//! - `ReplicatedFramesRolledBack`, after which a leader resigns: `storage/tests/replica.rs`.
 
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
@@ -85,14 +85,14 @@ searched! { Cluster:
     detects_undeletable_cached_records: storage CachedNotDeleted from 0;
     detects_memory_shared_by_followers_and_producers: engine SharedMemory from 0;
     detects_end_offset_reported_by_follower: engine FollowerReportsEndOffset from 4;
-    detects_wait_for_expired_pause: replicas PauseWithoutEnd from 0;
+    detects_wait_for_expired_pause: replicas ExpiredBackoffKept from 0;
     detects_unnotified_waiters_of_deleted_topic: engine UnnotifiedWaiters from 100;
     detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 38;
 }
 
 // Past defects that stalled producers or changed records when one broker was faulty.
 scripted! { Stalls:
-    detects_isr_shrink_after_idle_period: replicas QuietCountsAsLag in 0;
+    detects_isr_shrink_after_idle_period: replicas IdleTimeCountsAsLag in 0;
     detects_full_disk_in_isr: metadata DiskFaultIgnored in 1;
     detects_hung_disk_in_isr: metadata DiskFaultIgnored in 2;
     detects_slow_disk_in_isr: metadata DiskFaultIgnored in 3;
@@ -104,7 +104,7 @@ scripted! { Stalls:
 
 scripted! { Queues:
     detects_isr_join_without_companion_logs: engine JoinWithOneLog in 0;
-    detects_duplicate_dead_letters_after_lost_response: engine LastLettersIgnored in 62;
+    detects_duplicate_dead_letters_after_lost_response: engine DuplicateDeadLetters in 62;
     detects_share_groups_stalled_by_failed_link: engine NoRelay in 63;
 }
 
@@ -115,18 +115,18 @@ searched! { Queues:
 }
 
 searched! { Transactions:
-    detects_last_stable_offset_past_uncommitted_marker: storage HastyStableOffset from 0;
+    detects_last_stable_offset_past_uncommitted_marker: storage StableOffsetBeforeCommit from 0;
     detects_incomplete_aborted_transaction_list: storage ShortAbortedList from 0;
     detects_open_transaction_lost_on_restart: storage ForgottenTransaction from 0;
     detects_missing_marker_for_late_partition: transactions LaterPartitionForgotten from 0;
     detects_end_txn_from_another_producer: transactions EpochNotCompared from 5;
-    detects_applied_offsets_of_aborted_transaction: groups AbortedOffsetsCount from 0;
+    detects_applied_offsets_of_aborted_transaction: groups AbortedOffsetsCommitted from 0;
     detects_marker_overriding_offset_commit: groups MarkerOverridesCommit from 1;
     detects_offsets_lost_on_coordinator_move: groups OffsetsNotReplayed from 0;
-    detects_missing_retry_of_rejected_marker: transactions RefusedMarkerIsDone from 0;
+    detects_missing_retry_of_rejected_marker: transactions RejectedMarkerNotRetried from 0;
     detects_markers_lost_on_coordinator_move: transactions EndNotResumed from 0;
     detects_timeout_without_fencing: transactions TimeoutDoesNotFence from 0;
-    detects_marker_ack_before_commit: engine HastyMarker from 96;
+    detects_marker_ack_before_commit: engine MarkerAckBeforeCommit from 96;
     detects_checkpoint_without_pending_offsets: groups PendingNotInSnapshot from 37;
     detects_markers_sent_before_prepare_record: transactions MarkerBeforeWritten from 64;
 }
@@ -149,6 +149,6 @@ searched! { Cluster:
     detects_replica_counted_before_fetch: replicas CountUnfetched from 4;
     detects_isr_join_below_epoch_start: replicas JoinBelowEpochStart from 8;
     detects_vote_for_shorter_log: metadata VoteForShorterLog from 20;
-    detects_departed_broker_as_voter: metadata LeaverVotes from 4;
+    detects_decommissioned_broker_as_voter: metadata DecommissionedBrokerVotes from 4;
     detects_wrong_truncation: storage WrongTruncation from 19;
 }

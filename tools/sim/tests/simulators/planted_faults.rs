@@ -69,7 +69,7 @@ fn a_compaction_key_collision_is_caught() {
 
 #[test]
 fn early_tombstone_removal_is_caught() {
-    let failure = first_failure(Planted::HastyDeletion);
+    let failure = first_failure(Planted::TombstoneRemovedEarly);
     assert!(
         failure.violation.contains("the newest record of its key"),
         "{failure}"
@@ -94,14 +94,14 @@ fn a_journal_that_is_broken_is_caught() {
     for fault in [
         Planted::JournalNotAwaited,
         Planted::JournalForgetsEarly,
-        Planted::JournalOutlivesCut,
+        Planted::JournalOutlivesTruncation,
         Planted::JournaledInHeaders,
-        Planted::JournaledTakenBack,
+        Planted::JournaledFramesRolledBack,
         Planted::JournalTakesTorn,
         Planted::JournalLeftOut,
         Planted::JournalMakesLogs,
         Planted::ForgottenSequences,
-        Planted::JournalHolesPassed,
+        Planted::JournalGapIgnored,
         Planted::JournalKeepsStuck,
         Planted::JournalGenerationRepeats,
         Planted::JournalForgetsQueued,

@@ -42,7 +42,7 @@ struct Tasks {
 
 /// Tasks that other threads have woken.
 struct WokenTasks {
-    shard: usize,
+    thread_id: usize,
     tasks: Mutex<Vec<(Class, Runnable)>>,
     doorbell: Arc<Doorbell>,
 }
@@ -50,7 +50,7 @@ struct WokenTasks {
 impl WokenTasks {
     /// Schedules a task to run.
     fn schedule(&self, class: Class, task: Runnable) {
-        if current_thread_id() == self.shard {
+        if current_thread_id() == self.thread_id {
             let tasks = TASKS.with_borrow(|tasks| tasks.as_ref().map(Rc::clone));
             if let Some(tasks) = tasks {
                 return tasks.queues.borrow_mut().push(class, task);
@@ -107,7 +107,7 @@ impl Tasks {
             queues: RefCell::default(),
             alive: RefCell::default(),
             woken: Arc::new(WokenTasks {
-                shard: current_thread_id(),
+                thread_id: current_thread_id(),
                 tasks: Mutex::default(),
                 doorbell: Arc::clone(doorbell),
             }),
@@ -117,7 +117,7 @@ impl Tasks {
     /// Runs tasks for one time slice, or until none is ready.
     fn run(&self, runtime: &ShardRuntime) {
         let mut last = Instant::now();
-        let (until, mut ran) = (last + TIME_SLICE, Duration::ZERO);
+        let (until, mut run_time) = (last + TIME_SLICE, Duration::ZERO);
         for _ in 0..MAX_POLLS {
             let next = self.queues.borrow_mut().pop();
             let Some((class, task)) = next else { break };
@@ -125,12 +125,12 @@ impl Tasks {
             let now = Instant::now();
             let elapsed = now - last;
             self.queues.borrow_mut().charge(class, elapsed);
-            (last, ran) = (now, ran + elapsed);
+            (last, run_time) = (now, run_time + elapsed);
             if now >= until {
                 break;
             }
         }
-        runtime.count(|stats| stats.run_time += ran);
+        runtime.count(|stats| stats.run_time += run_time);
     }
 
     fn take_woken(&self) {
@@ -151,11 +151,11 @@ impl Tasks {
             // Waking puts every task in a queue, and dropping the queues drops the tasks.
             wakers.into_iter().for_each(Waker::wake);
             self.take_woken();
-            let ended = self.queues.take();
-            if !has_tasks && ended.is_empty() {
+            let queues = self.queues.take();
+            if !has_tasks && queues.is_empty() {
                 return;
             }
-            drop(ended);
+            drop(queues);
         }
     }
 }
@@ -174,7 +174,7 @@ impl Drop for ShutdownGuard {
 /// The waker of the shard's main future.
 struct MainWaker {
     is_woken: AtomicBool,
-    shard: usize,
+    thread_id: usize,
     doorbell: Arc<Doorbell>,
 }
 
@@ -185,7 +185,7 @@ impl Wake for MainWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, Ordering::SeqCst);
-        if current_thread_id() != self.shard {
+        if current_thread_id() != self.thread_id {
             self.doorbell.ring();
         }
     }
@@ -201,7 +201,7 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
     let _shutdown = ShutdownGuard(Rc::clone(&tasks));
     let main = Arc::new(MainWaker {
         is_woken: AtomicBool::new(true),
-        shard: current_thread_id(),
+        thread_id: current_thread_id(),
         doorbell: Arc::clone(&runtime.doorbell),
     });
     let waker = Waker::from(Arc::clone(&main));
@@ -236,9 +236,9 @@ fn poll_events(runtime: &ShardRuntime, tasks: &Tasks, spin_state: &mut SpinState
         epoll.collect_files();
     }
     let is_turn_over = tasks.queues.borrow_mut().end_turn();
-    let mut done = epoll.take_completions();
-    runtime.wake(Instant::now(), is_turn_over, done.drain(..));
-    epoll.recycle_completions(done);
+    let mut completions = epoll.take_completions();
+    runtime.wake(Instant::now(), is_turn_over, completions.drain(..));
+    epoll.recycle_completions(completions);
 }
 
 /// Waits for sockets, files, timers and other threads while no task is ready.
@@ -254,9 +254,9 @@ fn wait(runtime: &ShardRuntime, epoll: &Epoll, spin_state: &mut SpinState) {
             spin_state.spin(now, until, has_events);
         }
         _ => {
-            let time = next.map(|next| next.saturating_duration_since(now));
+            let timeout = next.map(|next| next.saturating_duration_since(now));
             runtime.doorbell.sleep_unless_rung(|| {
-                epoll.wait(&runtime.doorbell, time);
+                epoll.wait(&runtime.doorbell, timeout);
             });
         }
     }

@@ -89,7 +89,7 @@ fn the_same_seed_gives_the_same_run() {
 fn planted_faults_are_detected() {
     for fault in [
         Planted::ResponseBeforeWrite,
-        Planted::RefusedMarkerIsDone,
+        Planted::RejectedMarkerNotRetried,
         Planted::MarkerBeforeWritten,
         Planted::EndNotResumed,
         Planted::EpochNotCompared,

@@ -278,7 +278,7 @@ impl InFlightMarker {
             dequeued_at: now,
             completion: this,
             slot: LaneSlot(0),
-            acks: match is_planted(Planted::HastyMarker) {
+            acks: match is_planted(Planted::MarkerAckBeforeCommit) {
                 true => Acks::Leader,
                 false => Acks::All,
             },

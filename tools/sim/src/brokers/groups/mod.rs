@@ -3,7 +3,7 @@
 //! must persist until a later commit.
 
 pub(super) mod classic;
-mod managed;
+mod consumer;
 mod offsets;
 
 use std::cell::RefCell;
@@ -18,7 +18,7 @@ use super::faults::Fault;
 use super::metadata_checker::MetadataChecker;
 use crate::trace::Violation;
 use classic::ClassicMember;
-use managed::ManagedMember;
+use consumer::ConsumerMember;
 use offsets::Offsets;
 
 /// The session timeout.
@@ -46,14 +46,14 @@ pub(super) enum Protocol {
     /// The group leader assigns the partitions.
     Classic,
     /// The coordinator assigns the partitions.
-    Managed,
+    Consumer,
 }
 
 impl Protocol {
     fn group(self) -> &'static str {
         match self {
             Self::Classic => "classic",
-            Self::Managed => "managed",
+            Self::Consumer => "managed",
         }
     }
 }
@@ -74,11 +74,11 @@ pub(super) struct Groups {
     offsets: RefCell<BTreeMap<Protocol, Offsets>>,
     members: RefCell<u32>,
     /// Partitions that two members owned under the same coordinator epoch.
-    duplicates: RefCell<Vec<DoubleOwnership>>,
+    conflicts: RefCell<Vec<OwnershipConflict>>,
 }
 
 /// A case of two members owning the same partition.
-struct DoubleOwnership {
+struct OwnershipConflict {
     epoch: i32,
     at: Duration,
     description: String,
@@ -123,7 +123,7 @@ pub(super) async fn run_members(context: ClientContext, protocol: Protocol) {
         };
         match protocol {
             Protocol::Classic => ClassicMember::new(member).run().await,
-            Protocol::Managed => ManagedMember::new(member).run().await,
+            Protocol::Consumer => ConsumerMember::new(member).run().await,
         }
         // The member has disappeared without leaving the group.
         context.faults.borrow_mut().add(Fault::LostMember);
@@ -154,7 +154,7 @@ impl Member {
             coordinator_epoch,
             confirmed_at: sent_at,
         };
-        tracing::trace!(number = self.number, ?claim, "a member reads");
+        tracing::trace!(number = self.number, ?claim, "a member claims partitions");
         let groups = &self.context.groups;
         groups.claim(self.protocol, self.number, claim, self.context.age.get());
     }
@@ -181,15 +181,15 @@ impl Groups {
                 shared.filter(|_| is_same_epoch && has_lease(other_claim) && has_lease(&claim))
             {
                 let message = format!(
-                    "members {other} and {member} of the {protocol:?} group both read partition {shared}: {other_claim:?} and {claim:?}"
+                    "members {other} and {member} of the {protocol:?} group both own partition {shared}: {other_claim:?} and {claim:?}"
                 );
                 let epoch = claim.coordinator_epoch;
-                let conflict = DoubleOwnership {
+                let conflict = OwnershipConflict {
                     epoch,
                     at: now,
                     description: message,
                 };
-                self.duplicates.borrow_mut().push(conflict);
+                self.conflicts.borrow_mut().push(conflict);
             }
         }
         claims.insert(member, claim);
@@ -199,9 +199,9 @@ impl Groups {
     /// are ignored, because a replaced coordinator may keep responding with stale state, and
     /// members may not know its successor yet.
     pub(super) fn check(&self, checker: &MetadataChecker) -> Result<(), Violation> {
-        let duplicates = self.duplicates.borrow();
-        let mut duplicates = duplicates.iter();
-        let conflict = duplicates
+        let conflicts = self.conflicts.borrow();
+        let mut conflicts = conflicts.iter();
+        let conflict = conflicts
             .find(|it| !checker.has_later_epoch(OFFSETS, it.epoch, it.at + PROPAGATION_TIME));
         conflict.map_or(Ok(()), |it| Err(Violation(it.description.clone())))
     }
@@ -210,19 +210,19 @@ impl Groups {
     /// one owner.
     pub(super) fn discrepancy(&self, partitions: i32, now: Duration) -> Option<String> {
         let all_claims = self.claims.borrow();
-        for protocol in [Protocol::Classic, Protocol::Managed] {
+        for protocol in [Protocol::Classic, Protocol::Consumer] {
             let Some(claims) = all_claims.get(&protocol) else {
                 return Some(format!("the {protocol:?} group has no member"));
             };
             let alive = claims
                 .values()
                 .filter(|claim| claim.confirmed_at + LEASE > now);
-            let mut read: Vec<i32> = alive
+            let mut owned: Vec<i32> = alive
                 .flat_map(|claim| claim.partitions.iter().copied())
                 .collect();
-            read.sort_unstable();
-            if !read.iter().copied().eq(0..partitions) {
-                return Some(format!("the {protocol:?} group reads {read:?}: {claims:?}"));
+            owned.sort_unstable();
+            if !owned.iter().copied().eq(0..partitions) {
+                return Some(format!("the {protocol:?} group owns {owned:?}: {claims:?}"));
             }
         }
         None
@@ -237,5 +237,5 @@ impl Groups {
 
 /// Returns the protocol of each member to start, for both groups.
 pub(super) fn members() -> impl Iterator<Item = Protocol> {
-    (0..MEMBERS).flat_map(|_| [Protocol::Classic, Protocol::Managed])
+    (0..MEMBERS).flat_map(|_| [Protocol::Classic, Protocol::Consumer])
 }

@@ -68,5 +68,5 @@ millrace_testkit::detected_faults! { millrace_groups::planted:
     detects_group_response_before_write: ResponseBeforeWrite by durability;
     detects_checkpoint_without_pending_offsets: PendingNotInSnapshot by transactions;
     detects_marker_overriding_offset_commit: MarkerOverridesCommit by transactions;
-    detects_applied_offsets_of_aborted_transaction: AbortedOffsetsCount by transactions;
+    detects_applied_offsets_of_aborted_transaction: AbortedOffsetsCommitted by transactions;
 }

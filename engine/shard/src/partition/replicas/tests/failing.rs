@@ -147,5 +147,5 @@ fn a_rolled_back_batch_fails_even_if_its_offsets_are_reused_at_once() {
 }
 
 millrace_testkit::detected_faults! { crate::planted:
-    detects_counted_rolled_back_batch: TakenBackCounts by a_rolled_back_batch_fails_even_if_its_offsets_are_reused_at_once;
+    detects_counted_rolled_back_batch: RolledBackCountsAsStored by a_rolled_back_batch_fails_even_if_its_offsets_are_reused_at_once;
 }

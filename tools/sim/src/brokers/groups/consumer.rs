@@ -12,13 +12,13 @@ use crate::brokers::client::{Link, pause};
 const HEARTBEAT: i16 = 1;
 
 /// A group member that uses the KIP-848 protocol.
-pub(super) struct ManagedMember {
+pub(super) struct ConsumerMember {
     member: Member,
     epoch: i32,
     topic: TopicId,
 }
 
-impl ManagedMember {
+impl ConsumerMember {
     pub(super) fn new(member: Member) -> Self {
         Self {
             member,
