@@ -417,5 +417,5 @@ fn decommissioning_converges_to_stable_voters() {
 }
 
 millrace_testkit::detected_faults! { millrace_replication::planted:
-    detects_departed_broker_as_voter: DecommissionedBrokerVotes by a_decommissioned_voter_is_replaced_and_then_removed;
+    detects_decommissioned_broker_as_voter: DecommissionedBrokerVotes by a_decommissioned_voter_is_replaced_and_then_removed;
 }

@@ -166,8 +166,8 @@ impl Cluster {
         if partition.leader != Some(broker) {
             return Err(ErrorCode::InvalidRequest);
         }
-        let is_blind = is_planted(Planted::PartitionEpochNotChecked);
-        if alter.partition_epoch < partition.partition_epoch && !is_blind {
+        let ignores_epoch = is_planted(Planted::PartitionEpochNotChecked);
+        if alter.partition_epoch < partition.partition_epoch && !ignores_epoch {
             return Err(ErrorCode::InvalidUpdateVersion);
         }
         self.check_in_sync(broker, alter, partition)?;

@@ -127,7 +127,7 @@ millrace_testkit::detected_faults! { millrace_replication::partition::planted:
     detects_end_offset_exposed_before_epoch_start: ExposedBeforeEpochStart by leader_high_watermark;
     detects_high_watermark_advance_below_min_isr: TooFewMembers by leader_high_watermark;
     detects_lost_isr_proposal: ForgottenProposal by leader_in_sync_set;
-    detects_wait_for_expired_pause: ExpiredBackoffKept by leader_in_sync_set;
+    detects_wait_for_expired_backoff: ExpiredBackoffKept by leader_in_sync_set;
 }
 
 millrace_testkit::detected_faults! { millrace_replication::planted:

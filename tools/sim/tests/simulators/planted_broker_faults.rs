@@ -85,7 +85,7 @@ searched! { Cluster:
     detects_undeletable_cached_records: storage CachedNotDeleted from 0;
     detects_memory_shared_by_followers_and_producers: engine SharedMemory from 0;
     detects_end_offset_reported_by_follower: engine FollowerReportsEndOffset from 4;
-    detects_wait_for_expired_pause: replicas ExpiredBackoffKept from 0;
+    detects_wait_for_expired_backoff: replicas ExpiredBackoffKept from 0;
     detects_unnotified_waiters_of_deleted_topic: engine UnnotifiedWaiters from 100;
     detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 38;
 }
