@@ -108,7 +108,10 @@ impl<D: Disk> Log<D> {
         Ok(frames_or(copy, GapCause::Missing.until(offsets.end)))
     }
 
-    async fn read_from_file(&self, offsets: Range<Offset>) -> Result<CopyResult, DiskError> {
+    pub(super) async fn read_from_file(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<CopyResult, DiskError> {
         let (mut next, mut copy) = (offsets.start, Vec::new());
         let mut gap = GapCause::Missing.until(offsets.end);
         let files = self.segment_files().await?;

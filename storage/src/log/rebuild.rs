@@ -130,6 +130,7 @@ impl<D: Disk> Log<D> {
         if policy == MissingFramePolicy::LeaveGap {
             // The caller skips all damage, also beyond the place where recovery has stopped.
             damaged.extend(self.unreached_damage().await?);
+            self.add_invalid_seals(&mut damaged).await?;
         }
         // If another segment defers the skip, recovery must not mistake an active segment that was
         // cut short for a torn write. Its new file confirms the end.

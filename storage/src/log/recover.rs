@@ -7,6 +7,7 @@
 
 mod checkpoint;
 mod files;
+mod seals;
 mod skip_damage;
 
 use super::repair::ScanResult;
@@ -17,7 +18,6 @@ use super::unreadable::PartialRead;
 use crate::Latch;
 use crate::appender::{Appender, LogPosition};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
-use crate::footer::Footer;
 use crate::layout::{START_FILE, segment_name};
 use crate::lost_file::LostRange;
 use crate::planted::{Planted, is_planted};
@@ -25,7 +25,7 @@ use crate::position::Position;
 use crate::producers::{self, Producers};
 use crate::recovery::{Decision, Finding, Role, Truncation, decide};
 use crate::scan::Item;
-use crate::segment::{Segment, SegmentEndState, Stage};
+use crate::segment::{Segment, SegmentEndState};
 use crate::space::Space;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::storage::{RecoveryReport, Shared};
@@ -196,7 +196,12 @@ impl<D: Disk> Recovery<'_, D> {
                 needed = true;
             } else if needed {
                 let segment = self.segments[n].clone();
-                match self.read_state(&segment).await? {
+                let file = self.open(segment.base, OpenMode::Read).await?;
+                match self
+                    .storage
+                    .read_end_state(&file, self.seed, &segment)
+                    .await?
+                {
                     Some(state) => {
                         footers.insert(n, state);
                         needed = false;
@@ -209,29 +214,6 @@ impl<D: Disk> Recovery<'_, D> {
             }
         }
         Ok(footers)
-    }
-
-    async fn read_state(&self, segment: &Segment) -> Result<Option<ReplayState>, DiskError> {
-        let Stage::Sealed {
-            footer_at,
-            footer_len,
-            ..
-        } = segment.stage
-        else {
-            return Ok(None);
-        };
-        let (base, end) = (segment.base, segment.end);
-        let file = self.open(base, OpenMode::Read).await?;
-        let page = self
-            .storage
-            .read_partial(&file, footer_at.0, footer_len as usize)
-            .await?
-            .page;
-        let footer = Footer::decode(page.as_ref(), self.seed, base, end).ok();
-        Ok(footer.and_then(|footer| {
-            let producers = footer.producers().ok()?;
-            Some((footer.epochs, producers))
-        }))
     }
 
     /// Returns the state before the first segment, from the log-start file.

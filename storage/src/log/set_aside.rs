@@ -8,7 +8,8 @@ use super::salvage::READ_LEN;
 use crate::ReadError;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
 use crate::position::Position;
-use millrace_model::{FrameHeader, LeaderEpoch, Offset};
+use millrace_model::{Frame, FrameHeader, LeaderEpoch, Offset};
+use std::ops::Range;
 
 /// The name of an unfinished file, which recovery removes.
 const TEMPORARY_FILE: &str = "set-aside.clean";
@@ -210,6 +211,10 @@ impl<D: Disk> Log<D> {
         while next < backup.to {
             let runs = match self.read_for_replica(next, READ_LEN, backup.to).await {
                 Err(ReadError::Disk(error)) if !error.is_not_found() => return Err(error),
+                Err(ReadError::Damaged { .. }) => {
+                    next = self.copy_beside_damage(next..backup.to, write).await?;
+                    continue;
+                }
                 runs => runs.unwrap_or_default(),
             };
             let next_block = || self.offset_after(&self.block_range(next)?);
@@ -225,6 +230,32 @@ impl<D: Disk> Log<D> {
             }
         }
         Ok(())
+    }
+
+    /// Copies the first frames of `offsets`, or passes the damage there. Returns where to continue.
+    async fn copy_beside_damage(
+        &self,
+        offsets: Range<Offset>,
+        write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
+    ) -> Result<Offset, DiskError> {
+        let segment_end = self
+            .shared
+            .state
+            .borrow()
+            .segment_of(offsets.start)
+            .map(|it| it.end);
+        let end = segment_end
+            .map_or(offsets.end, |it| it.min(offsets.end))
+            .min(self.written_end());
+        let next = match self.read_from_file(offsets.start..end).await? {
+            Ok(frames) => {
+                write(&frames).await?;
+                let last = Frame::iter_stored(&frames, self.shared.id.checksum_seed()).last();
+                last.map_or(end, |it| it.next_offset())
+            }
+            Err(gap) => gap.end,
+        };
+        Ok(next.max(offsets.start.plus(1)))
     }
 
     async fn copy_from_files(

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::pin::Pin;
 
-use millrace_model::{GapCause, LeaderEpoch, Offset, TopicSettings};
+use millrace_model::{Frame, GapCause, LeaderEpoch, Offset, TopicSettings};
 use millrace_storage::disk::memory::Operation;
 use millrace_storage::disk::{Disk, Durability, File, OpenMode};
 use millrace_storage::{
@@ -300,6 +300,50 @@ fn a_skip_keeps_an_unreadable_block_that_nothing_has_found_yet() {
         machine.run(repair(log.clone(), source)).unwrap();
         assert_eq!(log.lost(), []);
         check(&machine, &log, &[], end.0);
+    }
+}
+
+#[test]
+fn a_skip_copies_into_segments_whose_footers_were_damaged_after_recovery() {
+    let (_other, source) = filled(2, 1);
+    let count = segments(&filled(1, 1).0).len();
+    for (segment, from_end) in (0..count - 1).flat_map(|it| [(it, 1), (it, 2)]) {
+        let (mut machine, _) = filled(1, 1);
+        let (log, _) = machine.restart();
+        flip(&machine, segment, 1);
+        // The last two blocks are the footer and the trailer.
+        let (path, len) = segments(&machine).remove(segment);
+        machine
+            .disk
+            .flip(&path, len - from_end * 4096 + 8, 0)
+            .unwrap();
+        assert_eq!(
+            skip_with(&machine, &log, &source).unwrap(),
+            [],
+            "{segment}, {from_end}"
+        );
+        machine.run(repair(log.clone(), source.clone())).unwrap();
+        check(&machine, &log, &[], END);
+    }
+}
+
+#[test]
+fn a_backup_has_the_intact_frames_beside_damage_that_recovery_did_not_find() {
+    for damaged in 0..6 {
+        let (mut machine, _) = filled(1, 1);
+        let (log, _) = machine.restart();
+        flip(&machine, 0, damaged as usize);
+        let backup = machine.run(async move { log.set_aside(Offset::ZERO, true).await });
+        let path = segments(&machine)[0]
+            .0
+            .with_file_name(backup.unwrap().unwrap().name());
+        let bytes = machine.disk.content(&path).unwrap();
+        let frames = Frame::iter_stored(&bytes, ID.checksum_seed())
+            .map(|it| it.header().base_offset.0 / OFFSETS_PER_FRAME);
+        assert_eq!(
+            Vec::from_iter(frames),
+            Vec::from_iter((0..FRAMES).filter(|it| *it != damaged))
+        );
     }
 }
 

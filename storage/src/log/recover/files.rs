@@ -2,7 +2,7 @@
 //! leftovers from compaction, truncation and retention.
 
 use super::Recovery;
-use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
+use crate::disk::{Disk, DiskError, Durability, OpenMode};
 use crate::footer::Trailer;
 use crate::layout::{
     CHECKPOINT_FILE, CLEAN_SUFFIX, DAMAGED_SUFFIX, KEEP_MARKER_SUFFIX, LOST_FILE, NEW_LOST_FILE,
@@ -65,7 +65,8 @@ impl<D: Disk> Recovery<'_, D> {
     ) -> Result<Vec<SegmentFile>, DiskError> {
         let mut files = Vec::with_capacity(bases.len());
         for base in bases {
-            let trailer = self.read_trailer(base).await?;
+            let file = self.open(base, OpenMode::Read).await?;
+            let trailer = self.storage.read_trailer(&file, self.seed, base).await?;
             files.push(SegmentFile { base, trailer });
         }
         Ok(files)
@@ -232,19 +233,6 @@ impl<D: Disk> Recovery<'_, D> {
     /// Whether a sealed segment is unaffected by a pending truncation.
     fn survives_truncation(&self, trailer: &Trailer) -> bool {
         self.start.truncate_to.is_none_or(|to| trailer.next <= to)
-    }
-
-    async fn read_trailer(&self, base: Offset) -> Result<Option<Trailer>, DiskError> {
-        let file = self.open(base, OpenMode::Read).await?;
-        let len = file.len().await?;
-        let Some(at) = len
-            .checked_sub(BLOCK_LEN as u64)
-            .filter(|at| at % BLOCK_LEN as u64 == 0)
-        else {
-            return Ok(None);
-        };
-        let page = self.storage.read_partial(&file, at, BLOCK_LEN).await?.page;
-        Ok(Trailer::decode(page.as_ref(), self.seed, base, len).ok())
     }
 }
 
