@@ -44,6 +44,8 @@ millrace_model::planted_faults! {
     LogsNotCompared,
     /// A damaged log is truncated or skipped although other replicas have the damaged range.
     DamageNotRebuilt,
+    /// A follower removes records without checking that its leader can read them.
+    LeaderCopyNotChecked,
     /// A log is removed because the metadata does not list it.
     UnknownLogsRemoved,
     /// A Fetch reads further partitions after its response is full.

@@ -83,7 +83,8 @@ pub struct LogDescription {
     pub shared: Option<(LeaderEpoch, Offset)>,
     /// Compaction has removed nothing from this offset on.
     pub compacted_end: Offset,
-    /// Whether the log is read-only, so that it cannot be led and may have further records.
+    /// Whether the log is read-only, so that it cannot be led and may have further records. A leader
+    /// also reports damage that it has yet to repair.
     pub is_faulty: bool,
 }
 

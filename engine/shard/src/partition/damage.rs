@@ -7,7 +7,7 @@
 //! and the new leader removes it from the in-sync set. Only then is the log truncated before the
 //! damage and copied again, so that nothing relies on the missing records. If no other replica is
 //! known to have the records, they are lost: they are skipped, and the records before and after
-//! them are served.
+//! them are served. A follower [checks its leader's copy](super::leader_check) before it truncates.
 //!
 //! An eligible replica that is offline also has all acknowledged records. The last in-sync replica
 //! therefore keeps leading without skipping anything until that replica is in sync again or turns
@@ -17,15 +17,18 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use millrace_macros::boxed;
 use millrace_model::{BrokerEpoch, BrokerId, Companion, ErrorCode, LogId, Offset};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::Proposal;
-use millrace_runtime::{Class, spawn};
+use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::{ReadError, ReplicaSource};
 
 use super::{Partition, PartitionLog, RepairAction};
+
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Skips the damaged parts of a log that `source` lacks too, and logs the lost offsets.
 #[boxed]
@@ -54,6 +57,11 @@ impl Partition {
     /// damage found at run time keeps leading.
     pub(super) fn must_resign(&self) -> bool {
         self.log.has_damage() && (self.repair.action() != RepairAction::Skip || self.is_damaged())
+    }
+
+    /// Returns whether this is a leader whose log has yet to be repaired.
+    pub(crate) fn is_damaged_leader(&self) -> bool {
+        self.role.is_assigned_leader() && (self.log.has_damage() || self.repair.is_running())
     }
 
     /// Returns whether the repair waits for the shard to give up this replica's eligibility.
@@ -155,8 +163,18 @@ impl Partition {
             && !is_lost
             && match self.is_damaged() {
                 true => self.repair.handover.borrow().is_possible(),
-                false => self.repair.awaits_other_copy(),
+                false => self.repair.awaits_other_copy(&self.online_replicas()),
             }
+    }
+
+    fn online_replicas(&self) -> Vec<BrokerId> {
+        let replicas = self.context.other_replicas.get().map(|it| it.of(self.id));
+        replicas
+            .into_iter()
+            .flatten()
+            .filter(|it| it.is_online)
+            .map(|it| it.broker)
+            .collect()
     }
 
     /// Returns an in-sync set that lets this leader resign, if a log of the partition waits for a
@@ -199,7 +217,12 @@ impl Partition {
                 }
             }
             RepairAction::Copy => match self.cut_damage().await {
-                Ok(()) => millrace_log::warn!(
+                Ok(false) => {
+                    // The metadata may be ahead of this replica's role.
+                    sleep(RETRY_DELAY).await;
+                    return false;
+                }
+                Ok(true) => millrace_log::warn!(
                     partition = self.name(),
                     from = self.log.accepted_end().0,
                     "stored records were damaged: this replica is copying them from its leader again"
@@ -214,7 +237,10 @@ impl Partition {
         }
         if !self.log.is_latched() {
             self.memory.release_all();
-            self.restart_after_repair();
+            // A pending reset must not remove records that the replica has fetched again.
+            if !self.role.is_truncating() {
+                self.restart_after_repair();
+            }
         }
         self.record_problem();
         self.settle();

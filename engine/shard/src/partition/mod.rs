@@ -23,6 +23,7 @@ mod frame_memory;
 mod handover;
 mod held_back;
 mod journaling;
+mod leader_check;
 mod linger;
 mod mirror;
 mod other_copies;

@@ -19,6 +19,8 @@ pub(super) struct OtherCopies {
     others: Vec<BrokerId>,
     /// The time since which only ineligible replicas have been awaited.
     since: Option<Instant>,
+    /// The time since which all eligible replicas have been online.
+    online_since: Option<Instant>,
 }
 
 impl OtherCopies {
@@ -33,7 +35,7 @@ impl OtherCopies {
         eligible.clone_into(&mut self.eligible);
         self.others.clear();
         if eligible.is_empty() {
-            self.since = None;
+            (self.since, self.online_since) = (None, None);
             return;
         }
         let others = replicas.iter().filter(|id| **id != local_id);
@@ -66,9 +68,18 @@ impl OtherCopies {
         }
     }
 
-    pub(super) fn is_awaited(&self, now: Instant) -> bool {
+    /// An eligible replica that is online but does not rejoin may be damaged too, and waiting for this
+    /// leader. It times out, because a skip copies what it has.
+    pub(super) fn is_awaited(&mut self, online: &[BrokerId], now: Instant) -> bool {
+        if !self.eligible.is_empty() {
+            let are_online = self.eligible.iter().all(|it| online.contains(it));
+            self.online_since = are_online.then(|| self.online_since.unwrap_or(now));
+            return self
+                .online_since
+                .is_none_or(|since| now < since + RESTART_TIMEOUT);
+        }
         let is_early = self.since.is_none_or(|since| now < since + RESTART_TIMEOUT);
-        !self.eligible.is_empty() || !self.others.is_empty() && is_early
+        !self.others.is_empty() && is_early
     }
 }
 
@@ -79,16 +90,26 @@ mod tests {
     const REPLICAS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 
     #[test]
+    fn an_eligible_replica_times_out_only_while_it_stays_online() {
+        let (mut copies, now) = (OtherCopies::default(), Instant::now());
+        copies.assign(REPLICAS[0], &REPLICAS, &[REPLICAS[1]]);
+        assert!(copies.is_awaited(&REPLICAS, now));
+        assert!(copies.is_awaited(&REPLICAS[2..], now + RESTART_TIMEOUT));
+        assert!(copies.is_awaited(&REPLICAS, now + 2 * RESTART_TIMEOUT));
+        assert!(!copies.is_awaited(&REPLICAS, now + 3 * RESTART_TIMEOUT));
+    }
+
+    #[test]
     fn only_eligible_replicas_are_awaited_indefinitely() {
         let (mut copies, now) = (OtherCopies::default(), Instant::now());
         copies.assign(REPLICAS[0], &REPLICAS, &[]);
-        assert!(!copies.is_awaited(now));
+        assert!(!copies.is_awaited(&[], now));
         copies.assign(REPLICAS[0], &REPLICAS, &[REPLICAS[1]]);
-        assert!(copies.is_awaited(now + 100 * RESTART_TIMEOUT));
+        assert!(copies.is_awaited(&[], now + 100 * RESTART_TIMEOUT));
         copies.record_missing(REPLICAS[1], now);
-        assert!(copies.is_awaited(now + RESTART_TIMEOUT / 2));
-        assert!(!copies.is_awaited(now + RESTART_TIMEOUT));
+        assert!(copies.is_awaited(&[], now + RESTART_TIMEOUT / 2));
+        assert!(!copies.is_awaited(&[], now + RESTART_TIMEOUT));
         copies.record_missing(REPLICAS[2], now);
-        assert!(!copies.is_awaited(now));
+        assert!(!copies.is_awaited(&[], now));
     }
 }

@@ -148,7 +148,7 @@ impl Partition {
         false
     }
 
-    fn needs_repair(&self, action: RepairAction) -> bool {
+    pub(super) fn needs_repair(&self, action: RepairAction) -> bool {
         self.log.has_damage() && self.repair.action() == action && self.closed.raised().is_none()
     }
 

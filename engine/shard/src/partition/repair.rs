@@ -10,6 +10,7 @@ use millrace_replication::cluster;
 use millrace_replication::partition::Assignment;
 
 use super::handover::Handover;
+use super::leader_check::LastCheck;
 use super::other_copies::OtherCopies;
 use super::outages::Outages;
 
@@ -23,6 +24,7 @@ pub(super) struct RepairState {
     /// Whether all of them responded then, so that none is worth waiting for.
     pub(super) is_lost: Cell<bool>,
     pub(super) outages: Rc<Outages>,
+    pub(super) last_check: Cell<Option<LastCheck>>,
     other_copies: RefCell<OtherCopies>,
     pub(super) handover: RefCell<Handover>,
 }
@@ -35,6 +37,7 @@ impl RepairState {
             failed_rebuild: Cell::new(None),
             is_lost: Cell::new(false),
             outages: Rc::default(),
+            last_check: Cell::new(None),
             other_copies: RefCell::default(),
             handover: RefCell::default(),
         }
@@ -95,10 +98,10 @@ impl RepairState {
     }
 
     /// Returns whether an out-of-sync replica may still have the damaged records.
-    pub(super) fn awaits_other_copy(&self) -> bool {
+    pub(super) fn awaits_other_copy(&self, online: &[BrokerId]) -> bool {
         self.other_copies
-            .borrow()
-            .is_awaited(millrace_runtime::now())
+            .borrow_mut()
+            .is_awaited(online, millrace_runtime::now())
     }
 }
 

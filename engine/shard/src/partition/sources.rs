@@ -6,10 +6,12 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use futures_lite::future::BoxedLocal;
 use millrace_model::{BrokerId, ErrorCode, GapCause, LogId, Offset, sort};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{CopyRequest, CopyResult, ReplicaSource, Replicas};
+use millrace_wire::LogDescription;
 
 use super::RepairAction;
 use super::outages::{Failure, Outages};
@@ -34,6 +36,9 @@ pub(crate) trait OtherReplicas {
 
     /// Reads frames from a broker's replica.
     fn read(&self, broker: BrokerId, log: LogId, request: CopyRequest) -> CopyResponse;
+
+    /// Describes a broker's replica, if it is open and the broker responds.
+    fn describe(&self, broker: BrokerId, log: LogId) -> BoxedLocal<Option<LogDescription>>;
 
     /// Reads frames from the bucket, if the topic is tiered.
     fn read_bucket(&self, log: LogId, request: CopyRequest) -> CopyResponse;
@@ -299,6 +304,10 @@ mod tests {
 
         fn read(&self, _: BrokerId, _: LogId, request: CopyRequest) -> CopyResponse {
             Box::pin(ready(self.0(request.offsets.start.0)))
+        }
+
+        fn describe(&self, _: BrokerId, _: LogId) -> BoxedLocal<Option<LogDescription>> {
+            Box::pin(ready(None))
         }
 
         fn read_bucket(&self, _: LogId, request: CopyRequest) -> CopyResponse {

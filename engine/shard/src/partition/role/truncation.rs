@@ -1,5 +1,6 @@
 //! The tasks that truncate a follower's log, restart it, or advance its start.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_lite::future::or;
@@ -9,8 +10,9 @@ use millrace_replication::partition::{Input, LogView};
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::{ChangeError, Latch};
 
-use crate::partition::Partition;
+use crate::partition::leader_check::LeaderCopy;
 use crate::partition::replicas::Snapshot;
+use crate::partition::{Partition, RepairAction};
 
 /// Retry interval for a truncation that could not start because the disk is full.
 const TRUNCATION_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,6 +56,24 @@ impl Partition {
         // Such a replica is reset to copy records that the leader has.
         let is_reset_routinely = settings.cleanup_policy.compacts() || settings.tiers();
         let is_in_sync = self.role.in_sync.get();
+        if let Truncation::Reset(to) = truncation
+            && is_reset_routinely
+            && !is_unclean
+        {
+            let epoch = self.leader_epoch();
+            let is_needed = || self.leader_epoch() == epoch;
+            match self
+                .check_leader_copy(to, &is_needed)
+                .await?
+                .filter(|_| is_needed())
+            {
+                None => return Ok(false),
+                Some(LeaderCopy::Incomplete) => {
+                    return self.set_aside(to, true).await.map(|()| true);
+                }
+                Some(LeaderCopy::Readable { .. }) => {}
+            }
+        }
         match truncation {
             Truncation::Truncate(to) | Truncation::Reset(to) if is_unclean => {
                 self.set_aside(to, true).await?
@@ -82,10 +102,34 @@ impl Partition {
     }
 
     /// Removes the first damaged segment and all later ones. Their intact records are set aside
-    /// unless the leader has them.
-    pub(in crate::partition) async fn cut_damage(&self) -> Result<(), ChangeError> {
-        if let Some(from) = self.log.first_damaged_segment()
-            && let Some((last, epoch)) = self.log.last_record(Offset(u64::MAX)).await?
+    /// unless the leader has them. Returns `false` if the repair must be chosen again.
+    pub(in crate::partition) async fn cut_damage(&self) -> Result<bool, ChangeError> {
+        let Some(from) = self.log.first_damaged_segment() else {
+            return Ok(false);
+        };
+        let is_needed = || {
+            self.needs_repair(RepairAction::Copy) && self.log.first_damaged_segment() == Some(from)
+        };
+        match self.check_leader_copy(from, &is_needed).await? {
+            None => return Ok(false),
+            Some(LeaderCopy::Incomplete) => self.set_aside(from, true).await?,
+            Some(LeaderCopy::Readable { start }) => {
+                if self.log.settings().tiers() {
+                    self.set_aside_unstored_in(from..start).await?;
+                }
+                self.set_aside_if_diverged(from).await?;
+            }
+        }
+        if !is_needed() {
+            return Ok(false);
+        }
+        self.repair.last_check.set(None);
+        self.log.cut_damage().await.map(|()| true)
+    }
+
+    /// Sets the records from `from` on aside if the leader lacks the last one.
+    async fn set_aside_if_diverged(&self, from: Offset) -> Result<(), ChangeError> {
+        if let Some((last, epoch)) = self.log.last_record(Offset(u64::MAX)).await?
             && last >= from
             && self.leader_has_in(last, epoch).await != Some(true)
         {
@@ -93,7 +137,7 @@ impl Partition {
             let is_committed = is_unclean || self.leader_lacks_committed().await?;
             self.set_aside(from, is_committed).await?;
         }
-        self.log.cut_damage().await
+        Ok(())
     }
 
     /// Returns whether the leader lacks the last committed record, although it has the first one.
@@ -109,7 +153,7 @@ impl Partition {
     }
 
     /// Returns the highest high watermark that this replica remembers.
-    fn committed_end(&self) -> Offset {
+    pub(in crate::partition) fn committed_end(&self) -> Offset {
         let stored = self.directory().stored_high_watermark(self.id);
         self.role.high_watermark.get().max(stored)
     }
@@ -141,6 +185,10 @@ impl Partition {
     /// copy of some of them.
     pub(super) async fn set_aside_unstored(&self, end: Offset) -> Result<(), ChangeError> {
         let offsets = self.log.local_start()..self.log.accepted_end().min(end);
+        self.set_aside_unstored_in(offsets).await
+    }
+
+    async fn set_aside_unstored_in(&self, offsets: Range<Offset>) -> Result<(), ChangeError> {
         let check = self
             .context
             .remote
@@ -256,6 +304,7 @@ impl Partition {
         millrace_log::info!(partition = self.name(), end = %self.log.accepted_end(), "{action}");
         self.role.postponed_reset.set(None);
         self.role.postponements.set(0);
+        self.repair.last_check.set(None);
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();

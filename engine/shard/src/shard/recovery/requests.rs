@@ -3,7 +3,7 @@
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use futures_lite::future::or;
+use futures_lite::future::{BoxedLocal, or};
 use millrace_macros::boxed;
 use millrace_model::{
     BrokerId, ErrorCode, GapCause, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId, sort,
@@ -110,7 +110,7 @@ fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
         last_epoch: position.last_epoch.or(partition.last_deleted_epoch()),
         shared: shared.map(|it| (it.epoch, it.start)),
         compacted_end: partition.log().compacted_end(),
-        is_faulty: partition.is_faulty(),
+        is_faulty: partition.is_faulty() || partition.is_damaged_leader(),
     })
 }
 
@@ -274,6 +274,16 @@ impl OtherReplicas for PeerReplicas {
     fn read(&self, broker: BrokerId, log: LogId, request: CopyRequest) -> CopyResponse {
         let shard = self.0.upgrade().ok_or_else(stopped);
         Box::pin(async move { read(&*shard?, broker, log, request).await })
+    }
+
+    fn describe(&self, broker: BrokerId, log: LogId) -> BoxedLocal<Option<LogDescription>> {
+        let shard = self.0.upgrade();
+        Box::pin(async move {
+            match describe(&*shard?, broker, &[(log, None)]).await.ok()??[0] {
+                LogState::Open(log) => Some(log),
+                _ => None,
+            }
+        })
     }
 
     fn read_bucket(&self, log: LogId, request: CopyRequest) -> CopyResponse {

@@ -1,5 +1,6 @@
 //! Damages the disks of a cluster, and checks that no record with an intact copy is lost.
 
+mod damaged_leader;
 mod matrix;
 #[cfg(debug_assertions)]
 mod scenarios;

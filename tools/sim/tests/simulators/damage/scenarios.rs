@@ -320,14 +320,10 @@ fn a_damaged_replica_sets_aside_the_records_that_an_unclean_leader_lacks() {
     script.until_in_sync(&[2, 3]);
     let files = files::snapshot(&script.disk(2));
     let backup = files.iter().find(|it| it.0.ends_with("0-60-0.committed"));
-    let (mut rest, mut offsets) = (
-        &backup.expect("the records are set aside").1[..],
-        Vec::new(),
-    );
-    while let Ok(frame) = millrace_model::Frame::check_stored(rest, log.checksum_seed()) {
-        offsets.extend(frame.header().base_offset.0..frame.header().next_offset().0);
-        rest = &rest[frame.len()..];
-    }
+    let backup = backup.expect("the records are set aside").1;
+    let frames = millrace_model::Frame::iter_stored(backup, log.checksum_seed());
+    let offsets =
+        Vec::from_iter(frames.flat_map(|it| it.header().base_offset.0..it.next_offset().0));
     assert_eq!(offsets, Vec::from_iter(intact));
 }
 
