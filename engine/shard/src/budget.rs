@@ -95,6 +95,15 @@ impl MemoryBudget {
         .await)
     }
 
+    /// Acquires `bytes`, or the whole budget if that is less.
+    ///
+    /// # Panics
+    /// If the wait queue is full, so it must be unbounded.
+    pub async fn reserve(&self, bytes: usize) -> Permit {
+        let permit = self.acquire(bytes.min(self.limit())).await;
+        permit.expect("the request fits, and the queue is unbounded")
+    }
+
     /// Acquires `bytes` if they are free and no request is queued.
     ///
     /// # Errors
@@ -188,8 +197,8 @@ impl State {
         if first {
             let head = self.queue.pop_front().expect("the queue is not empty");
             self.used += head.bytes;
-        } else if let Some(entry) = self.queue.iter_mut().find(|waiter| waiter.ticket == ticket) {
-            entry.waker = Some(context.waker().clone());
+        } else if let Ok(at) = self.queue.binary_search_by_key(&ticket, |it| it.ticket) {
+            self.queue[at].waker = Some(context.waker().clone());
         }
         first
     }

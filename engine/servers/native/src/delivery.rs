@@ -16,7 +16,7 @@ use millrace_model::{ErrorCode, FRAME_HEADER_LEN, FrameHeader, LogId};
 use millrace_net::transport::SendStream;
 use millrace_operations::operations::fetch::Cursor;
 use millrace_runtime::sleep;
-use millrace_shard::budget::{MemoryBudget, Permit};
+use millrace_shard::budget::MemoryBudget;
 use millrace_shard::pages::home_bytes::share;
 use millrace_shard::pages::{Frames, Run};
 use millrace_shard::shard::Shard;
@@ -84,8 +84,8 @@ impl Delivery {
     ) -> Result<(), AbortReason> {
         let [connection_memory, shard_memory] = &self.budgets;
         let mut memory = [
-            self.acquire(connection_memory).await,
-            self.acquire(shard_memory).await,
+            connection_memory.reserve(self.expected).await,
+            shard_memory.reserve(self.expected).await,
         ];
         let runs = cursor.next(RUN_LEN).await.map_err(AbortReason::Reset)?;
         let len: usize = runs.iter().map(|run| run.range.len()).sum();
@@ -161,11 +161,6 @@ impl Delivery {
             }
         }
         Ok(position)
-    }
-
-    async fn acquire(&self, budget: &MemoryBudget) -> Permit {
-        let permit = budget.acquire(self.expected.min(budget.limit())).await;
-        permit.expect("the request fits, and the queue is unbounded")
     }
 
     fn is_memory_awaited(&self) -> bool {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use millrace_macros::boxed;
 use millrace_model::{BrokerEpoch, BrokerId, Companion, ErrorCode, LogId, Offset};
 use millrace_net::task_watch::{Work, named};
+use millrace_replication::cluster::MIRRORS;
 use millrace_replication::partition::Proposal;
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::{ReadError, ReplicaSource};
@@ -163,11 +164,16 @@ impl Partition {
             && !is_lost
             && match self.is_damaged() {
                 true => self.repair.handover.borrow().is_possible(),
-                false => self.repair.awaits_other_copy(&self.online_replicas()),
+                false => self.repair.awaits_other_copy(&self.online_sources()),
             }
     }
 
-    fn online_replicas(&self) -> Vec<BrokerId> {
+    /// Returns the replicas that a skip can copy from.
+    pub(super) fn online_sources(&self) -> Vec<BrokerId> {
+        // Brokers of earlier levels may lack the requests for that.
+        if (self.context.feature_level)() < MIRRORS {
+            return Vec::new();
+        }
         let replicas = self.context.other_replicas.get().map(|it| it.of(self.id));
         replicas
             .into_iter()

@@ -16,6 +16,10 @@ use millrace_storage::{HighWatermarks, Storage};
 use super::{DeviceWatch, JournalGroup, Journaling, PartitionLog};
 use crate::budget::MemoryBudget;
 
+/// Each rebuild or check holds a few MiB that no memory budget counts.
+const MAX_CONCURRENT_REBUILDS: usize = 8;
+const MAX_CONCURRENT_CHECKS: usize = 2;
+
 /// The parts of a [`Directory`] that exist before its shard does.
 pub struct DirectoryParts {
     /// The state that all shards share.
@@ -43,6 +47,10 @@ pub struct Directory {
     pub(crate) high_watermarks_changed: Cell<bool>,
     /// Whether they are being written.
     pub(crate) is_storing: Cell<bool>,
+    /// Permits for the rebuilds that can wait.
+    pub(super) rebuilds: MemoryBudget,
+    /// Permits for a local read of a [leader check](super::leader_check).
+    pub(super) checks: MemoryBudget,
     /// The shard's budget for requests.
     requests: MemoryBudget,
 }
@@ -77,6 +85,8 @@ impl Directory {
             high_watermarks: RefCell::default(),
             high_watermarks_changed: Cell::new(false),
             is_storing: Cell::new(false),
+            rebuilds: MemoryBudget::new(MAX_CONCURRENT_REBUILDS, usize::MAX),
+            checks: MemoryBudget::new(MAX_CONCURRENT_CHECKS, usize::MAX),
             requests,
         })
     }

@@ -11,13 +11,21 @@ use millrace_model::{BrokerId, ErrorCode, Frame, FrameHeader, GapCause, LeaderEp
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{ChangeError, CopyRequest};
 
+use super::repair::while_needed;
 use super::{OtherReplicas, Partition, RESTART_TIMEOUT};
+use crate::budget::{MemoryBudget, Permit};
 use crate::planted::{Planted, is_planted};
 
 /// Exceeds the sum of the leader's timeouts: in a rebuild, for an out-of-sync replica, and in a skip.
 const REPAIR_TIMEOUT: Duration = RESTART_TIMEOUT.saturating_mul(4);
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
+
+/// Concurrent reads of a shard from one leader. As many more can be retries.
+const MAX_CONCURRENT_READS: usize = 2;
+
+/// Limits the memory of a check that waits.
+const MAX_RECORD_RANGES: usize = 256;
 
 /// A truncation that is postponed, or retried on a full disk, reuses a result for this long.
 const RESULT_LIFETIME: Duration = Duration::from_secs(60);
@@ -42,8 +50,8 @@ pub(super) struct LastCheck {
 /// A range of this log that begins with a record or an I/O error.
 struct LocalRange {
     offsets: Range<Offset>,
-    /// The base offsets of its batches, which are unknown after an I/O error.
-    batches: Vec<Offset>,
+    /// The parts that have records, or may have them behind an I/O error.
+    records: Vec<Range<Offset>>,
 }
 
 /// The state of the leader's records at the start of a range, and the offset at which it ends.
@@ -69,7 +77,13 @@ impl Partition {
         let Some(replicas) = replicas.filter(|_| !is_planted(Planted::LeaderCopyNotChecked)) else {
             return Ok(Some(LeaderCopy::Readable { start: from }));
         };
+        // Only a partly recovered log must be read for this.
+        let permit = match self.is_damaged() {
+            true => Some(self.directory().checks.reserve(1).await),
+            false => None,
+        };
         let last = self.log.last_record(Offset(u64::MAX)).await?;
+        drop(permit);
         // Unreadable blocks can hide the last records.
         let end = last
             .map_or(from, |(it, _)| it.plus(1))
@@ -96,20 +110,11 @@ impl Partition {
         offsets: Range<Offset>,
         is_needed: &dyn Fn() -> bool,
     ) -> Option<LeaderCopy> {
-        let current_leader = || {
-            Some(
-                replicas
-                    .of(self.id)
-                    .into_iter()
-                    .find(|it| it.is_leader)?
-                    .broker,
-            )
-        };
-        let leader = current_leader();
+        let leader = replicas.leader(self.id);
         let is_needed =
-            || is_needed() && self.closed.raised().is_none() && current_leader() == leader;
+            || is_needed() && self.closed.raised().is_none() && replicas.leader(self.id) == leader;
         let (mut start, mut has_loss) = (offsets.start, false);
-        let mut next = start.max(self.log.local_start()).max(self.log.log_start());
+        let mut next = start.max(self.log.local_start());
         while let Some(local) = self.next_local_range(next..offsets.end).await {
             next = match self.probe(replicas, leader?, &local, &is_needed).await? {
                 Probe::Readable(end) => end,
@@ -119,7 +124,7 @@ impl Partition {
                 }
                 // The leader may need later records for another repair.
                 Probe::Lost(end) => {
-                    has_loss |= !local.batches.is_empty();
+                    has_loss = true;
                     end.min(local.offsets.end)
                 }
                 Probe::End => break,
@@ -134,27 +139,32 @@ impl Partition {
 
     async fn next_local_range(&self, mut offsets: Range<Offset>) -> Option<LocalRange> {
         while !offsets.is_empty() {
-            let (mut batches, mut end, mut has_error) = (Vec::new(), offsets.start.plus(1), false);
+            let _permit = self.directory().checks.reserve(1).await;
+            let (mut records, mut end) = (Vec::<Range<Offset>>::new(), offsets.start.plus(1));
             match self.log.read_copy(&unanchored(&offsets)).await {
                 Ok(frames) => {
                     for header in self.headers(&frames) {
-                        batches.extend((header.record_count > 0).then_some(header.base_offset));
                         end = end.max(header.next_offset());
+                        match records.last_mut() {
+                            _ if header.record_count == 0 => {}
+                            Some(last) if last.end == header.base_offset => last.end = end,
+                            _ => records.push(header.base_offset.max(offsets.start)..end),
+                        }
+                        if records.len() == MAX_RECORD_RANGES {
+                            break;
+                        }
                     }
                 }
                 Err(gap) => {
-                    has_error = matches!(gap.cause, GapCause::Unreadable | GapCause::DiskError);
                     end = end.max(gap.end);
+                    if matches!(gap.cause, GapCause::Unreadable | GapCause::DiskError) {
+                        records.push(offsets.start..end);
+                    }
                 }
             }
-            if has_error || !batches.is_empty() {
-                let start = batches
-                    .first()
-                    .map_or(offsets.start, |it| offsets.start.max(*it));
-                return Some(LocalRange {
-                    offsets: start..end,
-                    batches,
-                });
+            if let Some(first) = records.first() {
+                let offsets = first.start..end;
+                return Some(LocalRange { offsets, records });
             }
             offsets.start = end;
         }
@@ -169,9 +179,11 @@ impl Partition {
         local: &LocalRange,
         is_needed: &dyn Fn() -> bool,
     ) -> Option<Probe> {
-        let (offset, started_at, mut backoff) = (local.offsets.start, now(), MIN_BACKOFF);
+        let (offset, mut failed_at, mut backoff) = (local.offsets.start, None, MIN_BACKOFF);
         let (mut was_intact, mut has_warned) = (false, false);
-        while is_needed() {
+        while let Some(permit) =
+            while_needed(is_needed, self.read_permit(leader, failed_at.is_some())).await
+        {
             let mut is_intact = false;
             match replicas
                 .read(leader, self.id, unanchored(&local.offsets))
@@ -203,7 +215,8 @@ impl Partition {
                 }
                 Err(_) => {}
             }
-            if elapsed(started_at) >= REPAIR_TIMEOUT {
+            drop(permit);
+            if elapsed(*failed_at.get_or_insert_with(now)) >= REPAIR_TIMEOUT {
                 return Some(Probe::TimedOut);
             }
             if backoff == MAX_BACKOFF && !std::mem::replace(&mut has_warned, true) {
@@ -215,17 +228,31 @@ impl Partition {
         None
     }
 
+    async fn read_permit(&self, leader: BrokerId, is_retry: bool) -> Permit {
+        let new = || MemoryBudget::new(MAX_CONCURRENT_READS, usize::MAX);
+        let permits = self
+            .context
+            .leader_reads
+            .borrow_mut()
+            .entry((leader, is_retry))
+            .or_insert_with(new)
+            .clone();
+        permits.reserve(1).await
+    }
+
     /// Returns `None` if the leader's frames are invalid.
     fn compare_copy(&self, local: &LocalRange, frames: &[u8]) -> Option<Probe> {
         // Without compaction, an empty frame replaces records that an earlier leader has lost.
         let is_compacted = self.log.settings().cleanup_policy.compacts()
             || self.log.compacted_end() > Offset::ZERO;
-        let batches_below = |offset| local.batches.partition_point(|it| *it < offset);
         let (mut end, mut lacks_batch) = (Offset::ZERO, false);
         for header in self.headers(frames) {
             end = header.next_offset().min(local.offsets.end);
-            lacks_batch |=
-                header.record_count == 0 && batches_below(header.base_offset) < batches_below(end);
+            let next = local
+                .records
+                .partition_point(|it| it.end <= header.base_offset);
+            lacks_batch |= header.record_count == 0
+                && local.records.get(next).is_some_and(|it| it.start < end);
         }
         (end > local.offsets.start).then_some(match lacks_batch && !is_compacted {
             true => Probe::Lost(end),

@@ -11,6 +11,7 @@ use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{ChangeError, CopyRequest, ReplicaSource};
 
 use super::other_copies::RESTART_TIMEOUT;
+use super::repair::while_needed;
 use super::{Partition, RepairAction, Sources, skip_damage};
 use crate::metrics::Counter;
 use crate::planted::{Planted, is_planted};
@@ -44,12 +45,12 @@ impl Partition {
         let Some(replicas) = self.context.other_replicas.get() else {
             return Some(true);
         };
-        let leader = replicas.of(self.id).into_iter().find(|it| it.is_leader)?;
+        let leader = replicas.leader(self.id)?;
         let request = CopyRequest {
             offsets: offset..offset.plus(1),
             anchor: Some((offset, epoch)),
         };
-        match replicas.read(leader.broker, self.id, request).await {
+        match replicas.read(leader, self.id, request).await {
             Ok(copy) => Some(copy.is_ok()),
             Err(rejection) => (rejection.code == ErrorCode::InvalidRequest).then_some(true),
         }
@@ -76,8 +77,21 @@ impl Partition {
         self.is_damaged() && self.should_rebuild()
     }
 
+    /// Returns whether two other replicas have all committed records. Otherwise a rebuild must not be
+    /// queued, because brokers that depend on this replica wait only for a limited time.
+    fn is_redundant(&self) -> bool {
+        let replicas = self.context.other_replicas.get().map(|it| it.of(self.id));
+        let complete = replicas
+            .iter()
+            .flatten()
+            .filter(|it| it.is_complete && it.is_online);
+        self.repair.action() != RepairAction::Skip && complete.count() >= 2
+    }
+
     /// Rebuilds the log until it is intact, or no replica can be expected to help.
     pub(super) async fn rebuild(&self) {
+        let may_wait = || self.should_rebuild() && self.is_redundant();
+        let _permit = while_needed(&may_wait, self.directory().rebuilds.reserve(1)).await;
         let (started_at, mut backoff) = (now(), MIN_BACKOFF);
         let mut disk_retries = 0;
         self.repair.outages.clear();

@@ -4,10 +4,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
+use futures_lite::future::or;
 use millrace_model::BrokerId;
 use millrace_replication::cluster;
 use millrace_replication::partition::Assignment;
+use millrace_runtime::sleep;
 
 use super::handover::Handover;
 use super::leader_check::LastCheck;
@@ -134,6 +137,24 @@ impl RepairAction {
             false => Self::Copy,
         }
     }
+}
+
+/// Waits for `future`, and drops it or its result once the step of the repair is no longer needed.
+pub(super) async fn while_needed<T>(
+    is_needed: &dyn Fn() -> bool,
+    future: impl Future<Output = T>,
+) -> Option<T> {
+    let cancelled = async {
+        while is_needed() {
+            sleep(Duration::from_secs(1)).await;
+        }
+        None
+    };
+    or(
+        async { Some(future.await).filter(|_| is_needed()) },
+        cancelled,
+    )
+    .await
 }
 
 #[cfg(test)]

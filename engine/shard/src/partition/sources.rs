@@ -34,6 +34,11 @@ pub(crate) trait OtherReplicas {
     /// Lists the other replicas of a log, the leader and the complete ones first.
     fn of(&self, log: LogId) -> Vec<OtherReplica>;
 
+    /// Returns the leader of a log, if it is another broker.
+    fn leader(&self, log: LogId) -> Option<BrokerId> {
+        Some(self.of(log).iter().find(|it| it.is_leader)?.broker)
+    }
+
     /// Reads frames from a broker's replica.
     fn read(&self, broker: BrokerId, log: LogId, request: CopyRequest) -> CopyResponse;
 

@@ -87,7 +87,7 @@ pub struct ReplicaContext {
     pub rejected_sequences: RejectedSequences<LogId>,
     pub(super) throttle: Arc<Throttle>,
     pub(super) collect_producer_load: CollectProducerLoad,
-    pub(super) feature_level: Box<dyn Fn() -> u16>,
+    pub(crate) feature_level: Box<dyn Fn() -> u16>,
     schedule_maintenance: Box<dyn Fn(LogId, Timestamp)>,
     pub(crate) withdraw: Box<dyn Fn(LogId)>,
     name_of: Box<dyn Fn(LogId) -> Rc<str>>,
@@ -97,6 +97,9 @@ pub struct ReplicaContext {
     max_session_number: Cell<u64>,
     pullers: OnceCell<Pullers>,
     pub(crate) other_replicas: OnceCell<Rc<dyn OtherReplicas>>,
+    /// Permits for reads of a leader's copy, by leader and by whether they are retries, so that failing
+    /// reads delay no others.
+    pub(crate) leader_reads: RefCell<BTreeMap<(BrokerId, bool), MemoryBudget>>,
     wake_times: WakeTimes,
     pub(crate) dirty: Rc<DirtyList>,
     pub(crate) remote: Rc<RemoteReads>,
@@ -137,6 +140,7 @@ impl ReplicaContext {
             max_session_number: Cell::default(),
             pullers: OnceCell::new(),
             other_replicas: OnceCell::new(),
+            leader_reads: RefCell::default(),
             wake_times: WakeTimes::default(),
             dirty: Rc::default(),
             remote: Rc::default(),

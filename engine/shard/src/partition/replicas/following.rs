@@ -220,8 +220,7 @@ impl<I: Incoming> Reader<'_, I> {
     async fn catch_up_room(&self, len: usize) -> Permit {
         let window = &self.context.catch_up_window;
         let extending = async { match self.puller.keep_subscriptions().await {} };
-        let permit = or(window.acquire(len.min(window.limit())), extending).await;
-        permit.expect("the request fits, and the queue is unbounded")
+        or(window.reserve(len), extending).await
     }
 
     /// Reserves memory for the `len` bytes that follow a record, and reads them.

@@ -11,6 +11,7 @@ use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::{ChangeError, Latch};
 
 use crate::partition::leader_check::LeaderCopy;
+use crate::partition::repair::while_needed;
 use crate::partition::replicas::Snapshot;
 use crate::partition::{Partition, RepairAction};
 
@@ -42,7 +43,12 @@ impl Partition {
                 .await
         };
         let task = named(Work::WriteLog.on(self.id), task);
-        spawn(Class::Foreground, task).detach();
+        let class = match cut {
+            // It may read the whole log first.
+            Truncation::Reset(_) if !self.role.in_sync.get() => Class::CatchUp,
+            _ => Class::Foreground,
+        };
+        spawn(class, task).detach();
     }
 
     /// Sets aside the records that a truncation removes and the leader may lack. Returns false if that
@@ -114,8 +120,10 @@ impl Partition {
             None => return Ok(false),
             Some(LeaderCopy::Incomplete) => self.set_aside(from, true).await?,
             Some(LeaderCopy::Readable { start }) => {
-                if self.log.settings().tiers() {
-                    self.set_aside_unstored_in(from..start).await?;
+                if self.log.settings().tiers()
+                    && !self.set_aside_unstored_in(from..start, &is_needed).await?
+                {
+                    return Ok(false);
                 }
                 self.set_aside_if_diverged(from).await?;
             }
@@ -185,10 +193,17 @@ impl Partition {
     /// copy of some of them.
     pub(super) async fn set_aside_unstored(&self, end: Offset) -> Result<(), ChangeError> {
         let offsets = self.log.local_start()..self.log.accepted_end().min(end);
-        self.set_aside_unstored_in(offsets).await
+        self.set_aside_unstored_in(offsets, &|| true)
+            .await
+            .map(drop)
     }
 
-    async fn set_aside_unstored_in(&self, offsets: Range<Offset>) -> Result<(), ChangeError> {
+    /// Returns `false` if the check of the store is no longer needed.
+    async fn set_aside_unstored_in(
+        &self,
+        offsets: Range<Offset>,
+        is_needed: &dyn Fn() -> bool,
+    ) -> Result<bool, ChangeError> {
         let check = self
             .context
             .remote
@@ -198,12 +213,15 @@ impl Partition {
             self.closed().await;
             Err(Latch::Failed("the partition is closed".into()).into())
         };
-        let Some((from, error)) = or(closed, async { Ok::<_, ChangeError>(check.await) }).await?
-        else {
-            return Ok(());
+        let check = async { Ok::<_, ChangeError>(while_needed(is_needed, check).await) };
+        let Some(unstored) = or(closed, check).await? else {
+            return Ok(false);
         };
-        millrace_log::error!(partition = self.name(), %from, %error, "remote storage lacks records of this replica");
-        self.set_aside(from, true).await
+        if let Some((from, error)) = unstored {
+            millrace_log::error!(partition = self.name(), %from, %error, "remote storage lacks records of this replica");
+            self.set_aside(from, true).await?;
+        }
+        Ok(true)
     }
 
     /// Keeps a copy of the records from `from` on. Only committed ones are worth an error.

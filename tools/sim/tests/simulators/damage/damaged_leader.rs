@@ -1,6 +1,7 @@
 //! A follower must not truncate records that its leader has in damaged form only.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use millrace_sim::brokers::requests;
@@ -26,15 +27,19 @@ fn two_replicas(seed: u64, settings: &[(&str, &str)]) -> Script {
         }
     }
     script.advance(Duration::from_secs(5));
-    // The restarts empty the caches, which would be another copy.
-    for broker in [2, 3] {
+    clear_caches(&script, &[2, 3]);
+    script.stop(3);
+    script
+}
+
+/// Restarts the replicas, whose caches would be another copy.
+fn clear_caches(script: &Script, replicas: &[u32]) {
+    for &broker in replicas {
         script.stop(broker);
         script.restart(broker);
         script.advance(Duration::from_secs(5));
-        script.until_in_sync(&[2, 3]);
+        script.until_in_sync(replicas);
     }
-    script.stop(3);
-    script
 }
 
 /// Old batches of such a topic are not copied individually, so a damaged follower must truncate.
@@ -66,8 +71,12 @@ fn lost_batches(script: &Script, wait: u64) -> Vec<u64> {
 }
 
 fn has_committed_backup(script: &Script) -> bool {
+    committed_backup(script).is_some()
+}
+
+fn committed_backup(script: &Script) -> Option<PathBuf> {
     let mut paths = files::snapshot(&script.disk(3)).into_keys();
-    paths.any(|it| it.extension().is_some_and(|it| it == "committed"))
+    paths.find(|it| it.extension().is_some_and(|it| it == "committed"))
 }
 
 #[test]
@@ -223,13 +232,19 @@ fn the_follower_of_an_idle_compacted_log_leaves_the_isr_for_its_repair() {
     }
 }
 
-#[test]
-fn a_damaged_leader_and_a_damaged_eligible_replica_do_not_wait_for_each_other() {
+fn three_replicas_stopped_in_order(followers: [u32; 2]) -> Script {
     let script = two_replicas(1, &compacted("2"));
     script.restart(3);
     script.reassign(&[2, 3, 4]);
     script.until_in_sync(&[2, 3, 4]);
-    [4, 3].iter().for_each(|it| script.stop(*it));
+    clear_caches(&script, &[2, 3, 4]);
+    followers.iter().for_each(|it| script.stop(*it));
+    script
+}
+
+#[test]
+fn a_damaged_leader_and_a_damaged_eligible_replica_do_not_wait_for_each_other() {
+    let script = three_replicas_stopped_in_order([4, 3]);
     damage(&script, 2, 1, Damage::Flipped(0));
     for broker in [3, 4] {
         damage(&script, broker, 0, Damage::Emptied);
@@ -241,15 +256,60 @@ fn a_damaged_leader_and_a_damaged_eligible_replica_do_not_wait_for_each_other() 
     }
 }
 
-#[test]
-fn records_that_the_leader_has_skipped_are_set_aside() {
+/// The leader has skipped two batches, and its damaged follower has the second one.
+fn leader_with_losses() -> Script {
     let script = two_replicas(1, &[("unclean.leader.election.enable", "true")]);
     damage(&script, 3, 0, Damage::Missing);
     damage(&script, 2, 0, Damage::Flipped(0));
     damage(&script, 2, 1, Damage::Flipped(0));
     assert_eq!(script.read_remaining(2, 0..END, false).len(), 70);
+    script
+}
+
+#[test]
+fn records_that_the_leader_has_skipped_are_set_aside() {
+    let script = leader_with_losses();
     assert_eq!(lost_batches(&script, 5), [0, 30]);
     assert!(has_committed_backup(&script));
+}
+
+#[test]
+fn a_temporary_disk_error_does_not_cost_the_followers_copy() {
+    for operation in [Operation::Open, Operation::Read] {
+        for after in 0..12 {
+            let script = leader_with_losses();
+            let log = script.metadata().log;
+            let path = format!("{ALL_LOGS}{log}/{:020}.log", 30);
+            script.restart(3);
+            script.disk(3).fail_at(&path, operation, after);
+            script.advance(Duration::from_secs(5));
+            script.until_in_sync(&[2, 3]);
+            let kept = committed_backup(&script)
+                .map(|it| intact_offsets(&script.disk(3), log, &it.to_string_lossy()));
+            assert!(
+                kept.is_some_and(|it| it.contains(&30)),
+                "{operation:?} fails after {after}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_follower_sets_its_records_aside_after_twenty_minutes_without_a_repair() {
+    let script = three_replicas_stopped_in_order([3, 4]);
+    damage(&script, 2, 1, Damage::Flipped(0));
+    damage(&script, 3, 0, Damage::Emptied);
+    script.restart(3);
+    // The leader waits for broker 4, which is eligible.
+    script.advance(Duration::from_secs(1190));
+    assert!(!has_committed_backup(&script));
+    script.advance(Duration::from_secs(30));
+    assert!(has_committed_backup(&script));
+    script.restart(4);
+    script.advance(Duration::from_secs(30));
+    for broker in [2, 3, 4] {
+        assert_eq!(script.read(broker, 0..END), Vec::from_iter(0..END));
+    }
 }
 
 #[test]

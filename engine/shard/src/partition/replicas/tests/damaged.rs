@@ -13,7 +13,7 @@ const BATCHES: u64 = 3_000;
 
 /// Returns a partition with [`BATCHES`] batches on brokers 1 and 2, and its leader. A third replica
 /// is offline and empty.
-async fn filled(replicas: u32, min_in_sync: u32) -> (Rc<World>, Rc<Broker>) {
+pub(super) async fn filled(replicas: u32, min_in_sync: u32) -> (Rc<World>, Rc<Broker>) {
     let world = World::new(replicas, min_in_sync).await;
     let leader = world.broker(1);
     until("broker 1 leads", || leader.partition.is_leader()).await;
@@ -221,7 +221,7 @@ fn an_electable_replica_is_not_truncated() {
 }
 
 /// Flips a bit in a broker's first segment, and lets the recovery after a truncation find it.
-async fn damage_and_recover(world: &World, n: usize) {
+pub(super) async fn damage_and_recover(world: &World, n: usize) {
     world.damage_trailer(n);
     world.damage(n);
     let partition = &world.broker(n).partition;

@@ -7,6 +7,7 @@ mod compaction;
 mod damaged;
 mod failing;
 mod hostile;
+mod repair_limits;
 mod replication;
 mod streams;
 mod world;

@@ -12,7 +12,6 @@ use millrace_tier::{
 
 use super::compaction::Compaction;
 use super::replacement::Replacement;
-use super::reserve;
 use super::verification::compare;
 use crate::partition::{BacklogCause, Comparison, Partition, StoreRepair};
 use crate::shard::Shard;
@@ -144,7 +143,7 @@ impl Term {
 /// Sweeps a partition once. If the term ends first, the next one does it.
 async fn sweep_orphans(shard: Rc<Shard>, bucket: Rc<dyn Bucket>, head: Weak<RefCell<Rc<Head>>>) {
     loop {
-        let _permit = reserve(&shard.uploads().state().sweeps, 1).await;
+        let _permit = shard.uploads().state().sweeps.reserve(1).await;
         let Some(head) = head.upgrade().map(|head| Rc::clone(&head.borrow())) else {
             return;
         };

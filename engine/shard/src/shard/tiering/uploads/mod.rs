@@ -131,7 +131,7 @@ impl<'a> Uploads<'a> {
 
     /// Limits concurrent checks of the store, so that a throttling store lets some of them finish.
     pub(super) async fn verification_permit(self) -> Permit {
-        reserve(&self.state().verifications, 1).await
+        self.state().verifications.reserve(1).await
     }
 
     fn state(self) -> &'a UploadState {
@@ -168,10 +168,4 @@ impl UploadState {
         self.warned_at.set(if is_due { Some(now) } else { last });
         is_due
     }
-}
-
-/// Waits for `amount` of a budget, or for the whole budget if that is less.
-async fn reserve(budget: &MemoryBudget, amount: usize) -> Permit {
-    let permit = budget.acquire(amount.min(budget.limit())).await;
-    permit.expect("the amount is within the limit, and the queue is unbounded")
 }

@@ -16,7 +16,6 @@ use millrace_tier::{AbortedRange, Bucket, DataObject, ObjectBuilder, Writer};
 
 use super::claim::Term;
 use super::policy::{Backlog, IMMEDIATELY, UploadPolicy, before};
-use super::reserve;
 use super::task::Uploader;
 use super::turn::log_failure;
 use crate::budget::Permit;
@@ -156,7 +155,7 @@ impl Uploader {
         // A damaged log must not replace an intact object.
         let is_intact = !log.has_problem() && log.lost().iter().all(|lost| lost.to <= base);
         let should_merge = next == writer.draft().tiered_end && is_intact && merged <= limit;
-        let mut memory = reserve(budget, merged.min(limit) as usize).await;
+        let mut memory = budget.reserve(merged.min(limit) as usize).await;
         let base = if should_merge && base >= log.local_start() {
             base
         } else {
@@ -263,7 +262,7 @@ impl Uploader {
         if let Some((_, time)) = self.progress.oldest.get().filter(|(at, _)| *at == offset) {
             return Ok(time.min(now));
         }
-        let _probe = reserve(&self.shard.uploads().state().probes, 1).await;
+        let _probe = self.shard.uploads().state().probes.reserve(1).await;
         let read = partition
             .log()
             .read_for_replica(offset, 1, Offset(u64::MAX));

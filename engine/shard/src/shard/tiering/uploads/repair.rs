@@ -12,7 +12,6 @@ use millrace_tier::{
 
 use super::claim::Term;
 use super::compaction::Compaction;
-use super::reserve;
 use super::task::Uploader;
 use super::turn::log_failure;
 use crate::partition::{BacklogCause, Partition, StoreRepair};
@@ -102,7 +101,7 @@ impl Uploader {
             .min(budget.limit());
         let (mut next, mut objects) = (offsets.start, Vec::new());
         while next < offsets.end {
-            let _memory = reserve(budget, limit).await;
+            let _memory = budget.reserve(limit).await;
             let (mut builder, mut aborted) = (ObjectBuilder::new(id, next), Vec::new());
             if objects.is_empty() && next < log.local_start() {
                 let frames;

@@ -10,7 +10,6 @@ use millrace_runtime::{random, sleep};
 
 use super::claim::Term;
 use super::policy::{self, IMMEDIATELY, after};
-use super::reserve;
 use crate::clock;
 use crate::partition::{BacklogCause, Comparison, Partition, UploadProgress};
 use crate::shard::Shard;
@@ -189,7 +188,7 @@ impl Uploader {
             pending().await
         };
         let turn = async {
-            let _permit = reserve(&shard.uploads().state().turns, 1).await;
+            let _permit = shard.uploads().state().turns.reserve(1).await;
             match partition.leading_epoch() == Some(epoch) {
                 true => Box::pin(self.turn(partition, epoch)).await,
                 false => Ok(()),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use millrace_model::LogId;
 use millrace_runtime::sleep;
 
-use super::{Uploads, reserve};
+use super::Uploads;
 use crate::shard::Shard;
 use crate::shard::maintenance::maintain_unopened;
 use crate::tasks;
@@ -56,7 +56,7 @@ impl Uploads<'_> {
 async fn open_all(shard: Rc<Shard>, logs: Vec<LogId>) {
     shard.joined().wait().await;
     let sizes = &shard.uploads().state().unopened.0;
-    let _permit = reserve(&shard.uploads().state().openings, 1).await;
+    let _permit = shard.uploads().state().openings.reserve(1).await;
     for &log in &logs {
         let bytes = shard.disk_bytes(log).await.unwrap_or(0);
         sizes

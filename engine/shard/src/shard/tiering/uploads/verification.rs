@@ -16,7 +16,7 @@ use millrace_tier::{
     load_frame_header, load_head, verify_object,
 };
 
-use super::{Uploads, reserve};
+use super::Uploads;
 use crate::partition::{BacklogCause, Comparison, Partition, StoreRepair, UploadProgress};
 use crate::shard::Shard;
 use crate::{clock, join, tasks};
@@ -69,7 +69,7 @@ impl Uploads<'_> {
         let mut backoff = MIN_BACKOFF;
         while !offsets.is_empty() {
             let check = async {
-                let _permit = reserve(&self.state().restart_checks, 1).await;
+                let _permit = self.state().restart_checks.reserve(1).await;
                 let at_start = |error| (offsets.start, error);
                 let bucket = self
                     .shard
@@ -113,7 +113,7 @@ impl Uploads<'_> {
         offsets: Range<Offset>,
     ) -> Result<(), TierError> {
         let bytes = entry.bytes.min(VERIFY_BYTES) as usize;
-        let _memory = reserve(&self.state().downloads, bytes).await;
+        let _memory = self.state().downloads.reserve(bytes).await;
         Box::pin(verify_object(bucket, log, entry, offsets)).await
     }
 }
