@@ -1,5 +1,5 @@
-//! Tests that a malformed frame yields a typed error or a message, without a panic and within the
-//! memory limit for its length.
+//! Tests that a hostile frame yields a typed error or a message, without a panic and within the
+//! memory budget for its length.
 //!
 //! This is a separate test binary because the counting allocator is global.
 
@@ -21,7 +21,7 @@ use millrace_testkit::allocator::{CountingAllocator, allocated_bytes};
 #[global_allocator]
 static COUNTING: CountingAllocator = CountingAllocator;
 
-/// Returns the result of `work`, and checks that it stays within the allocation limit for a frame
+/// Returns the result of `work`, and checks that it stays within the memory budget for a frame
 /// of `len` bytes.
 fn bounded<T>(len: usize, work: impl FnOnce() -> T) -> T {
     let before = allocated_bytes();
@@ -43,7 +43,7 @@ fn header(api: ApiKey, version: i16) -> RequestHeader {
     }
 }
 
-/// One filled request and one filled response of each API in each version, without their lengths.
+/// One sample request and one sample response of each API in each version, without their lengths.
 fn frames() -> Vec<(ApiKey, i16, Bytes, Bytes)> {
     let mut random = fastrand::Rng::with_seed(5);
     let mut frames = Vec::new();

@@ -19,7 +19,7 @@ pub(super) const SHARD_WRITE_BLOCKS: u32 = 64;
 
 /// Further shards do not enlarge the writes, because the writing shard assembles each without a
 /// pause.
-const MAX_SHARES: u32 = 16;
+const MAX_WRITE_SHARDS: u32 = 16;
 
 /// With this many writes queued, the journal is the bottleneck, and logs write directly.
 const MAX_QUEUED: usize = 16;
@@ -67,7 +67,7 @@ pub(super) struct QueuedWrite {
 /// The reason why a run cannot be queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoSpace {
-    /// The writer may be able to make room.
+    /// The writer may be able to free space.
     NotYet,
     /// The log must write directly.
     Full,
@@ -77,7 +77,7 @@ impl WriteQueue {
     pub(super) fn new(shape: Shape, recovered: RecoveredJournal, shards: u32) -> Self {
         Self {
             shape,
-            max_write_blocks: SHARD_WRITE_BLOCKS * shards.clamp(1, MAX_SHARES),
+            max_write_blocks: SHARD_WRITE_BLOCKS * shards.clamp(1, MAX_WRITE_SHARDS),
             ring: Ring::new(shape, &recovered),
             pending: PendingRuns::new(recovered.writes),
             is_suspended: false,
@@ -101,7 +101,7 @@ impl WriteQueue {
         }
     }
 
-    /// Returns the write that accepts runs if it has room for `len` more bytes, or else a new one.
+    /// Returns the write that accepts runs if it has space for `len` more bytes, or else a new one.
     /// The caller must add its runs before it releases the lock.
     pub(super) fn open_with(&mut self, len: usize) -> Option<&mut QueuedWrite> {
         if self

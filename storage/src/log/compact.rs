@@ -199,7 +199,7 @@ impl<D: Disk> Log<D> {
             }),
             covered_to,
             tombstones_from,
-            batches: producers.latest_batches().collect(),
+            batches: producers.last_batches().collect(),
             aborted,
         };
         let mut rewritten = 0;

@@ -148,8 +148,8 @@ impl Producers {
         let producer = self.by_id.get(&batch.id);
         if let Some(producer) = producer {
             producer.check_epoch(batch.id, batch.epoch)?;
-            if let Some(producer) = producer.find(batch) {
-                return Ok(Verdict::Duplicate(producer));
+            if let Some(duplicate) = producer.find(batch) {
+                return Ok(Verdict::Duplicate(duplicate));
             }
         }
         match batch.is_transactional {
@@ -247,14 +247,14 @@ impl Producers {
 
     /// Returns the stamp for the producer's next batch in this epoch.
     pub(crate) fn next_stamp(&self, id: ProducerId, epoch: ProducerEpoch) -> ProducerStamp {
-        let newest = self
+        let last_batch = self
             .by_id
             .get(&id)
             .and_then(|producer| producer.last_batch(epoch));
         ProducerStamp {
             id,
             epoch,
-            base_sequence: newest.map_or(Sequence(0), |newest| newest.last.plus(1)),
+            base_sequence: last_batch.map_or(Sequence(0), |it| it.last.plus(1)),
         }
     }
 
@@ -293,8 +293,9 @@ impl Producers {
         // A sequence goes back if the leader has expired the producer. Its earlier batches would
         // make the following ones look like duplicates.
         let continues = |existing: &Producer| {
-            let newest = existing.last_batch(batch.epoch);
-            existing.epoch == batch.epoch && newest.is_none_or(|it| is_after(batch.first, it.last))
+            let last_batch = existing.last_batch(batch.epoch);
+            existing.epoch == batch.epoch
+                && last_batch.is_none_or(|it| is_after(batch.first, it.last))
         };
         let mut producer = match previous {
             Some(existing) if continues(&existing) => existing,
@@ -446,11 +447,11 @@ impl Producers {
     }
 
     /// Iterates over the base offset of each producer's last batch.
-    pub(crate) fn latest_batches(&self) -> impl Iterator<Item = (ProducerId, Offset)> {
-        let latest = |producer: &Producer| producer.batches().last().map(|batch| batch.base);
+    pub(crate) fn last_batches(&self) -> impl Iterator<Item = (ProducerId, Offset)> {
+        let last_base = |producer: &Producer| producer.batches().last().map(|batch| batch.base);
         self.by_id
             .iter()
-            .filter_map(move |(id, producer)| Some((*id, latest(producer)?)))
+            .filter_map(move |(id, producer)| Some((*id, last_base(producer)?)))
     }
 
     fn replace(

@@ -235,9 +235,9 @@ impl BatchHeader {
 
     /// Writes the whole header into `batch`, whose records are in place, with a fresh CRC.
     pub(crate) fn write_sealed(&mut self, batch: &mut [u8]) {
-        let declared = u32::try_from(self.len - BATCH_OVERHEAD).expect("a batch fits a frame");
+        let stated = u32::try_from(self.len - BATCH_OVERHEAD).expect("a batch fits a frame");
         self.write_assigned(batch);
-        batch[8..EPOCH_AT].copy_from_slice(&declared.to_be_bytes());
+        batch[8..EPOCH_AT].copy_from_slice(&stated.to_be_bytes());
         batch[MAGIC_AT..CRC_AT].copy_from_slice(&MAGIC.to_be_bytes());
         batch[ATTRIBUTES_AT..23].copy_from_slice(&self.attributes.0.to_be_bytes());
         batch[23..27].copy_from_slice(&self.last_offset_delta.to_be_bytes());
@@ -302,10 +302,10 @@ fn unsigned_long(
         .map_err(|_| BatchError::Header(negative_error))
 }
 
-/// Returns the total batch size that the header declares.
+/// Returns the total batch size that the header states.
 fn batch_len(bytes: &[u8; BATCH_HEADER_LEN]) -> Result<usize, BatchError> {
-    let declared = unsigned(bytes, 8, "the length is negative")? as usize;
-    let len = declared + BATCH_OVERHEAD;
+    let stated = unsigned(bytes, 8, "the length is negative")? as usize;
+    let len = stated + BATCH_OVERHEAD;
     if !(BATCH_HEADER_LEN..=crate::MAX_BATCH_LEN).contains(&len) {
         return Err(BatchError::Length { stated: len });
     }

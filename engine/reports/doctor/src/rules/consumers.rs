@@ -65,7 +65,7 @@ impl<'a> Consumers<'a> {
             let Some(partition) = self.partitions.get(key) else {
                 continue;
             };
-            let (written, records) = (
+            let (partition_produced, partition_lag) = (
                 len(&partition.offsets),
                 len(&(offsets.end..partition.offsets.end)),
             );
@@ -76,12 +76,12 @@ impl<'a> Consumers<'a> {
             } else {
                 COMMIT_SECONDS
             };
-            let is_behind =
-                records >= MIN_EVENTS && records as f64 > seconds * broker.rate(written);
-            if written > 0 && is_behind {
-                produced += written;
+            let is_behind = partition_lag >= MIN_EVENTS
+                && partition_lag as f64 > seconds * broker.rate(partition_produced);
+            if partition_produced > 0 && is_behind {
+                produced += partition_produced;
                 committed += len(offsets);
-                lag += records;
+                lag += partition_lag;
                 example = Some(&key.topic);
             }
         }
@@ -99,12 +99,12 @@ fn slow_reads(broker: &Interval) -> Option<String> {
         .partitions
         .iter()
         .find_map(|(PartitionKey { topic, partition }, it)| {
-            let share = ratio(it.consumed_bytes, it.produced_bytes);
-            let is_written = it.offsets.end.saturating_sub(it.offsets.start) >= MIN_EVENTS;
-            (is_written && share > 0.0 && share < SLOW_READ_FRACTION).then(|| {
+            let fraction = ratio(it.consumed_bytes, it.produced_bytes);
+            let has_produced = it.offsets.end.saturating_sub(it.offsets.start) >= MIN_EVENTS;
+            (has_produced && fraction > 0.0 && fraction < SLOW_READ_FRACTION).then(|| {
                 format!(
                     "consumers read {} of the bytes produced to {topic}-{partition}",
-                    percent(share)
+                    percent(fraction)
                 )
             })
         })

@@ -14,7 +14,7 @@ use crate::simulated::counts::{Cost, count, count_many, uncounted};
 /// Maximum bytes sent but not yet read.
 const WINDOW: usize = 1 << 20;
 
-/// Maximum bytes per message.
+/// Maximum bytes per part.
 const PART_LEN: usize = 64 << 10;
 
 /// The reason why a stream can no longer be written.
@@ -37,7 +37,7 @@ pub enum StreamReadError {
     Lost(CloseReason),
 }
 
-/// A message of a stream.
+/// A part of a stream.
 enum Part {
     Bytes(Bytes),
     End,
