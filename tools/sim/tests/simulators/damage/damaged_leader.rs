@@ -185,6 +185,25 @@ fn different_damage_in_a_compacted_log_loses_no_record() {
 }
 
 #[test]
+fn the_leaders_cache_does_not_hide_its_damage_from_the_check() {
+    let script = two_replicas(1, &compacted("1"));
+    assert_eq!(script.read(2, 0..END), Vec::from_iter(0..END));
+    damage(&script, 3, 0, Damage::Missing);
+    damage(&script, 2, 1, Damage::Flipped(50));
+    // The leader loses its cache before the follower can copy the records again.
+    let path = format!("{ALL_LOGS}{}/{:020}.log", script.metadata().log, 60);
+    script.restart(3);
+    let is_truncated = || script.disk(3).content(path.as_ref()).is_err();
+    script
+        .world
+        .run_until(Duration::from_secs(60), is_truncated);
+    assert!(is_truncated());
+    script.crash(2);
+    script.restart(2);
+    assert_eq!(lost_batches(&script, 30), [0; 0]);
+}
+
+#[test]
 fn a_follower_that_is_behind_compaction_repairs_its_leader_before_a_reset() {
     let script = two_replicas(
         1,
