@@ -1,10 +1,12 @@
 import java.io.FileReader;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Properties;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
@@ -32,10 +34,17 @@ final class PrintingConsumer {
                 consumer.assign(topics.stream().flatMap(topic -> consumer.partitionsFor(topic).stream())
                     .map(each -> new TopicPartition(each.topic(), each.partition())).toList());
             }
+            var offsets = new HashMap<TopicPartition, OffsetAndMetadata>();
             while (running.getCount() > 0) {
-                for (var record : consumer.poll(Duration.ofMillis(200))) {
+                var records = consumer.poll(Duration.ofMillis(200));
+                offsets.putAll(records.nextOffsets());
+                for (var record : records) {
                     System.out.println(record.topic() + " " + record.partition() + " " + record.offset() + " " + record.value());
                 }
+            }
+            // The commit in close() omits a partition whose position awaits validation after a leader change.
+            if (settings.containsKey("group.id")) {
+                consumer.commitSync(offsets);
             }
         } finally {
             closed.release();
