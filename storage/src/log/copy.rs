@@ -16,6 +16,9 @@ pub struct CopyRequest {
     /// The missing offsets.
     pub offsets: Range<Offset>,
     /// An offset beside them and its leader epoch. Logs that share it are equal up to there.
+    ///
+    /// Without one, the read bypasses the caches and so finds damage in the segment. Replicas are
+    /// compared with such reads, and a follower relies on them to remove its own copy.
     pub anchor: Option<(Offset, LeaderEpoch)>,
 }
 
@@ -58,7 +61,7 @@ impl<D: Disk> Log<D> {
     async fn read_matching(&self, request: &CopyRequest) -> Result<CopyResult, DiskError> {
         let Range { start, end } = request.offsets;
         let end = end.min(self.shared.state.borrow().next_lost(start));
-        let copy = self.read_intact(start..end).await?;
+        let copy = self.read_intact(start..end, request).await?;
         let (Ok(frames), Some((anchor, epoch))) = (&copy, request.anchor) else {
             return Ok(copy);
         };
@@ -67,7 +70,7 @@ impl<D: Disk> Log<D> {
             Some(local_epoch) => Ok(Some(local_epoch)),
             None => {
                 let anchor = anchor..Offset(anchor.0.saturating_add(1));
-                self.read_intact(anchor)
+                self.read_intact(anchor, request)
                     .await?
                     .map(|it| self.first_epoch(&it))
             }
@@ -82,7 +85,11 @@ impl<D: Disk> Log<D> {
         ))
     }
 
-    async fn read_intact(&self, offsets: Range<Offset>) -> Result<CopyResult, DiskError> {
+    async fn read_intact(
+        &self,
+        offsets: Range<Offset>,
+        request: &CopyRequest,
+    ) -> Result<CopyResult, DiskError> {
         let end = self.ack_end();
         if self.is_partly_recovered() && offsets.start >= end {
             return match self.read_from_file(offsets.clone()).await? {
@@ -93,7 +100,11 @@ impl<D: Disk> Log<D> {
         if self.has_damage() && offsets.start < self.written_end() {
             return self.read_from_file(offsets).await;
         }
-        let runs = match self.read_for_replica(offsets.start, READ_LEN, end).await {
+        let runs = match request.anchor {
+            Some(_) => self.read_for_replica(offsets.start, READ_LEN, end).await,
+            None => self.read_uncached(offsets.start, READ_LEN, end).await,
+        };
+        let runs = match runs {
             Err(ReadError::Disk(error)) => return Err(error),
             Err(ReadError::Damaged { .. }) => return self.read_from_file(offsets).await,
             runs => runs.unwrap_or_default(),

@@ -70,7 +70,20 @@ impl<D: Disk> Log<D> {
 
     /// Extends `block_range` with the following blocks, up to `bytes`, stopping at one that is cached or
     /// loading.
-    pub(super) fn extend_range(&self, mut block_range: BlockRange, bytes: usize) -> BlockRange {
+    pub(super) fn extend_range(&self, block_range: BlockRange, bytes: usize) -> BlockRange {
+        let cache = &self.shared.storage.cache;
+        self.extend_range_until(block_range, bytes, |key, end| {
+            cache.is_cached_or_loading(key, end)
+        })
+    }
+
+    /// Like [`Self::extend_range`], but stops at a block whose key and end satisfy `is_excluded`.
+    pub(super) fn extend_range_until(
+        &self,
+        mut block_range: BlockRange,
+        bytes: usize,
+        is_excluded: impl Fn(BlockKey, Position) -> bool,
+    ) -> BlockRange {
         let (state, storage) = (self.shared.state.borrow(), &self.shared.storage);
         let Some(segment) = state.segment(block_range.key.segment.base) else {
             return block_range;
@@ -89,7 +102,7 @@ impl<D: Disk> Log<D> {
             let is_written = next.start < next.end;
             if !is_written
                 || next.end.since(block_range.span.start) > limit
-                || storage.cache.is_cached_or_loading(key, next.end)
+                || is_excluded(key, next.end)
             {
                 break;
             }

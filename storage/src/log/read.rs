@@ -73,12 +73,24 @@ impl<D: Disk> Log<D> {
         max_bytes: usize,
         end_offset: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
+        let read = |end| self.read_below(from, max_bytes, end);
+        self.read_in_range(range, from, end_offset, read).await
+    }
+
+    /// Calls `read` with the offset at which it must stop, if there is anything to read.
+    async fn read_in_range<F: Future<Output = Result<Vec<FrameRun<D>>, ReadError>>>(
+        &self,
+        range: impl Fn(&State<D>) -> Range<Offset>,
+        from: Offset,
+        end_offset: Offset,
+        read: impl FnOnce(Offset) -> F,
+    ) -> F::Output {
         let readable = self.check_range(&range, from)?.min(end_offset);
         if from >= readable {
             return Ok(Vec::new());
         }
         self.shared.state.borrow_mut().was_read = true;
-        match self.read_below(from, max_bytes, readable).await {
+        match read(readable).await {
             // The data may have been removed during the read.
             Err(error) => match from >= self.check_range(&range, from)? {
                 true => Ok(Vec::new()),
@@ -123,6 +135,36 @@ impl<D: Disk> Log<D> {
             self.read_ahead(from, last.next, len_of(&runs));
         }
         Ok(runs)
+    }
+
+    /// Like [`Self::read_for_replica`], but only unwritten frames come from memory.
+    pub(super) async fn read_uncached(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        end_offset: Offset,
+    ) -> Result<Vec<FrameRun<D>>, ReadError> {
+        let read = |end| async move {
+            let mut runs = Vec::new();
+            loop {
+                self.ensure_index(from).await?;
+                let Some(first) = self.block_range(from) else {
+                    self.collect(from, max_bytes, end, &mut runs);
+                    break;
+                };
+                let blocks = self.extend_range_until(first, max_bytes, |_, _| false);
+                // If the segment was replaced in the meantime, its blocks are located again.
+                if let Some(stretch) = self.load(&blocks).await?
+                    && self.is_current(first.key.segment)
+                {
+                    self.add_from_stretch(&stretch, from, max_bytes, end, &mut runs);
+                    break;
+                }
+            }
+            Ok(self.trim_start(from, runs))
+        };
+        self.read_in_range(State::replica_range, from, end_offset, read)
+            .await
     }
 
     /// Reads the frame that starts at `from` in a damaged block, if the frame itself is intact.

@@ -110,8 +110,10 @@ impl<D: Disk> Log<D> {
         max_bytes: usize,
         end_offset: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
-        let range = |state: &State<D>| state.stored_start()..state.streamable_range_end();
-        let runs = match self.read_up_to(range, from, max_bytes, end_offset).await {
+        let runs = match self
+            .read_up_to(State::replica_range, from, max_bytes, end_offset)
+            .await
+        {
             Err(error @ ReadError::Damaged { .. }) => {
                 let end_offset = end_offset.min(self.shared.state.borrow().streamable_range_end());
                 let runs = self

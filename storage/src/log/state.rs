@@ -527,6 +527,11 @@ impl<D: Disk> State<D> {
         self.streamable_end().min(self.truncation_limit())
     }
 
+    /// Returns the offsets that another replica may read.
+    pub(crate) fn replica_range(&self) -> Range<Offset> {
+        self.stored_start()..self.streamable_range_end()
+    }
+
     /// Whether a truncation is in progress and can still complete.
     pub(crate) fn is_truncation_pending(&self) -> bool {
         self.truncating.is_some() && matches!(self.latch, None | Some(Latch::Full))

@@ -402,6 +402,29 @@ fn a_source_reports_the_cause_and_the_end_of_a_gap() {
 }
 
 #[test]
+fn only_an_anchored_copy_comes_from_the_caches() {
+    // A restart leaves the read cache as the only one.
+    for restarts in [false, true] {
+        let (mut machine, mut log) = filled(1, 1);
+        if restarts {
+            log = machine.restart().0;
+        }
+        machine.read_all(&log, Offset::ZERO);
+        let intact = copy_at(&machine, &log, 0).unwrap();
+        flip(&machine, 0, 0);
+        let request = CopyRequest {
+            offsets: Offset::ZERO..Offset(OFFSETS_PER_FRAME),
+            anchor: Some((Offset::ZERO, LeaderEpoch(1))),
+        };
+        let source = log.clone();
+        let cached = machine.run(async move { source.read_copy(&request).await });
+        assert!(intact.starts_with(&cached.unwrap()) && !log.has_damage());
+        let gap = copy_at(&machine, &log, 0).unwrap_err();
+        assert_eq!((gap.end.0, log.has_damage()), (OFFSETS_PER_FRAME, true));
+    }
+}
+
+#[test]
 fn a_damaged_source_searches_its_segment_only_once() {
     let mut machine = Machine::new(1, TopicSettings::default());
     let (log, _) = machine.open();

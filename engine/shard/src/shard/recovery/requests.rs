@@ -6,8 +6,7 @@ use std::time::Duration;
 use futures_lite::future::{BoxedLocal, or};
 use millrace_macros::boxed;
 use millrace_model::{
-    BrokerId, ErrorCode, Frame, GapCause, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId,
-    sort,
+    BrokerId, ErrorCode, GapCause, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId, sort,
 };
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, Cluster, DiskFault};
@@ -19,7 +18,7 @@ use millrace_wire::{
 };
 
 use super::{bucket, scrubber};
-use crate::partition::{CopyResponse, OtherReplica, OtherReplicas, PartitionLog};
+use crate::partition::{CopyResponse, OtherReplica, OtherReplicas};
 use crate::peers::unexpected_response;
 use crate::shard::Shard;
 
@@ -122,36 +121,12 @@ async fn read_local(
 ) -> Result<CopyResult, Rejection> {
     let read = async move |owner: Rc<Shard>| {
         let partition = owner.open_partition(log)?;
-        let copy = match request.anchor {
-            Some(_) => partition.log().read_copy(&request).await,
-            None => read_scrubbed(partition.log(), log, &request).await,
-        };
+        let copy = partition.log().read_copy(&request).await;
         partition.repair_if_damaged();
         Some(copy)
     };
     let copy = shard.on(shard.owner(log), read).await?;
     copy.ok_or_else(|| Rejection::new(ErrorCode::ReplicaNotAvailable, "the log is not open"))
-}
-
-/// Reads frames, which may be cached, and scrubs them in their segments. A follower removes its own
-/// copy on the strength of such a read.
-async fn read_scrubbed(log: &PartitionLog, id: LogId, request: &CopyRequest) -> CopyResult {
-    // A damaged log is read from its files.
-    let was_damaged = log.has_damage();
-    let frames = log.read_copy(request).await?;
-    let mut next = request.offsets.start;
-    let last = Frame::iter_stored(&frames, id.checksum_seed()).last();
-    let end = last.map_or(next, |it| it.next_offset());
-    while next < end && !was_damaged {
-        match log.scrub(next, frames.len()).await {
-            Ok(Some((scrubbed_end, _))) if scrubbed_end > next => next = scrubbed_end,
-            // The rest has not reached a segment yet, or its segment was just replaced.
-            Ok(_) => break,
-            Err(_) if log.has_damage() => return log.read_copy(request).await,
-            Err(_) => return Err(GapCause::DiskError.until(end)),
-        }
-    }
-    Ok(frames)
 }
 
 fn frames_response(frames: &[u8], skip: u32) -> LogResponse {
