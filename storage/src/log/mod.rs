@@ -3,7 +3,7 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `state` | synchronous state changes and cursors |
-//! | `sent` | a producer's input |
+//! | `producer_input` | a producer's input |
 //! | `write` | the writer: one write in flight, group commit, failure handling |
 //! | `cached` | delays the writes of a log with `write.caching` |
 //! | `prepare` | zeroes or reserves space ahead of the writes, concurrently |
@@ -59,6 +59,7 @@ mod load;
 mod maintain;
 mod mirror;
 mod prepare;
+mod producer_input;
 mod read;
 mod read_ahead;
 mod rebuild;
@@ -72,7 +73,6 @@ mod salvage;
 mod scrub;
 mod seal;
 mod segment_builder;
-mod sent;
 mod set_aside;
 mod state;
 mod tiers;
@@ -96,12 +96,12 @@ use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
 pub use copy::{CopyRequest, CopyResult};
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
+use producer_input::{ProducerInput, TransactionMode};
 pub use read::Block;
 pub use rebuild::{ReplicaSource, Replicas};
 pub use relocate::{CopiedMove, LogMove, MoveProgress, PausedMove};
 pub use remote::CacheLoan;
 pub use replica::LogEnds;
-use sent::{ProducerInput, TransactionMode};
 pub use set_aside::TruncationBackup;
 use state::State;
 use std::cell::{Cell, RefCell};

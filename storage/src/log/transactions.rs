@@ -11,7 +11,7 @@
 //! **Invariant:** only a leader validates markers. A marker in a log always ends its transaction.
 
 use super::Log;
-use super::sent::{ProducerInput, TransactionMode};
+use super::producer_input::{ProducerInput, TransactionMode};
 use super::state::State;
 use crate::aborted::{AbortedTransaction, SegmentTransactions};
 use crate::disk::{Disk, DiskError, File};

@@ -54,11 +54,11 @@ mod decoder;
 #[path = "../../../base/runtime/src/doorbell.rs"]
 mod doorbell;
 #[allow(unused, reason = "the models use a part")]
-#[path = "../../../shard/src/pages/home_bytes.rs"]
-mod home_bytes;
-#[allow(unused, reason = "the models use a part")]
 #[path = "../../../shard/src/pages/lent.rs"]
 mod lent;
+#[allow(unused, reason = "the models use a part")]
+#[path = "../../../shard/src/pages/local_page.rs"]
+mod local_page;
 #[path = "../../../shard/src/shard/mailbox.rs"]
 mod mailbox;
 #[allow(unused, reason = "the models use a part")]

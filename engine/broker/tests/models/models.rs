@@ -17,9 +17,9 @@ use crate::change_list::{ChangeList, Inspected};
 use crate::commit::GroupCommit;
 use crate::countdown::Countdown;
 use crate::doorbell::Doorbell;
-use crate::home_bytes::share;
 use crate::journal::Scenario;
 use crate::lent::Lender;
+use crate::local_page::share;
 use crate::mailbox::{Mailbox, Outbox};
 use crate::mesh::{Mesh, Message, Reply, mesh, reply};
 use crate::metrics::ShardMetrics;
@@ -453,7 +453,7 @@ fn direct_writers_report_only_consistent_busy_times() {
 /// Long enough to be lent instead of copied.
 static BYTES: [u8; 64 << 10] = [7; 64 << 10];
 
-/// Counts its drops. `home_bytes` panics if one happens on another thread.
+/// Counts its drops. `local_page` panics if one happens on another thread.
 struct Page(Arc<AtomicUsize>);
 
 impl AsRef<[u8]> for Page {

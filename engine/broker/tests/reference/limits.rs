@@ -36,7 +36,7 @@ partitions in the fetch sessions | engine/servers/kafka/src/fetch/session.rs | M
 partitions that a shard remembers | engine/servers/kafka/src/fetch/session.rs | MAX_WITHOUT_SESSION
 size of a client's metrics | engine/servers/kafka/src/telemetry/mod.rs | MAX_MESSAGE
 size of a native control | net/wire/src/lib.rs | MAX_MESSAGE_LEN
-streams of a native connection | engine/servers/native/src/allowance.rs | MAX_STREAMS
+streams of a native connection | engine/servers/native/src/stream_limit.rs | MAX_STREAMS
 bytes of a group id | engine/machines/groups/src/validation.rs | MAX_NAME_LEN
 bytes of a group id | engine/machines/transactions/src/request.rs | MAX_NAME_LEN
 topics of a share consumer | engine/machines/groups/src/share/mod.rs | MAX_SHARE_TOPICS

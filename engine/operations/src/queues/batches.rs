@@ -11,7 +11,7 @@ use millrace_model::{
     BatchHeader, Compression, Decompressor, ErrorCode, FRAME_HEADER_LEN, FrameHeader, LogId,
     Offset, RecordBatch, Timestamp, TopicSettings,
 };
-use millrace_shard::pages::home_bytes::share;
+use millrace_shard::pages::local_page::share;
 use millrace_shard::pages::{Frames, Run};
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;

@@ -27,7 +27,7 @@ use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::pages::Frames;
-use millrace_shard::pages::home_bytes::share;
+use millrace_shard::pages::local_page::share;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};

@@ -17,7 +17,7 @@ use millrace_net::transport::SendStream;
 use millrace_operations::operations::fetch::Cursor;
 use millrace_runtime::sleep;
 use millrace_shard::budget::MemoryBudget;
-use millrace_shard::pages::home_bytes::share;
+use millrace_shard::pages::local_page::share;
 use millrace_shard::pages::{Frames, Run};
 use millrace_shard::shard::Shard;
 

@@ -7,7 +7,6 @@
 #![allow(missing_docs, reason = "only the broker uses this crate")]
 
 mod access;
-mod allowance;
 mod callers;
 mod cluster;
 mod connections;
@@ -27,6 +26,7 @@ mod quotas;
 mod replication;
 mod share_session;
 mod stream;
+mod stream_limit;
 mod transactions;
 mod windows;
 
@@ -48,11 +48,11 @@ use millrace_wire::{
     ReplicaOpen, ReplicaRoute, Request, StreamKind, TransactionalProduceOpen,
 };
 
-use allowance::StreamLimit;
 use callers::{CallerState, StreamPermission};
 use connections::NativeConnection;
 use quotas::{Direction, QuotaMeter};
 use stream::{AbortReason, ConnectionBudgets, Incoming, Opening, OpeningError, reject, reset};
+use stream_limit::StreamLimit;
 
 pub use connections::NativeConnections;
 pub use windows::transport_limits;

@@ -1,6 +1,6 @@
 //! Lends this shard's pages to clients on other shards.
 //!
-//! A page's reference count is local to its shard ([`super::home_bytes`]), so another shard cannot
+//! A page's reference count is local to its shard ([`super::local_page`]), so another shard cannot
 //! drop it. That shard gets a loan instead: it reads the bytes in place, and when it drops the last
 //! slice, the page's handles are sent back and dropped on their own shard.
 //!
@@ -105,7 +105,7 @@ impl LoanReceiver {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-    use super::super::home_bytes::share;
+    use super::super::local_page::share;
     use super::*;
     use std::rc::Rc;
 

@@ -2,11 +2,11 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | `home_bytes` | wraps a page in [`Bytes`](bytes::Bytes) that must be dropped on the page's own thread |
+//! | `local_page` | wraps a page in [`Bytes`](bytes::Bytes) that must be dropped on the page's own thread |
 //! | `lent` | lends such bytes to other shards, which return them |
 
-pub mod home_bytes;
 pub mod lent;
+pub mod local_page;
 
 use millrace_model::batch::BATCH_HEADER_LEN;
 use millrace_storage::FrameRun;
@@ -20,7 +20,7 @@ pub fn records_in(batch: &[u8]) -> u32 {
     u32::from_be_bytes(*count.expect("the count is the end of the header"))
 }
 
-/// A run's frames as one slice, for [`share`](home_bytes::share).
+/// A run's frames as one slice, for [`share`](local_page::share).
 pub struct Frames(pub Run);
 
 impl AsRef<[u8]> for Frames {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use millrace_runtime::{Class, spawn};
 
-use crate::notice::Signal;
+use crate::notify::Signal;
 
 /// Batches the leadership checks of one partition.
 #[derive(Default)]

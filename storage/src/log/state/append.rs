@@ -2,7 +2,7 @@
 
 use super::State;
 use crate::disk::Disk;
-use crate::log::sent::{ProducerInput, TransactionMode};
+use crate::log::producer_input::{ProducerInput, TransactionMode};
 use crate::planted::{Planted, is_planted};
 use crate::producers::{ProducerShare, Producers, Verdict};
 use crate::replica_run::{ReplicaError, ReplicaRun};

@@ -11,7 +11,7 @@
 //!
 //! A [`cluster`] history adds more brokers, an [`operator`], clients of the [`native`] protocol,
 //! members of [`groups`], bit rot and clock jumps. Each such history has its own [`profile`], and
-//! some inject faults during ISR changes ([`ambush`]).
+//! some inject faults during ISR changes ([`isr_faults`]).
 //!
 //! The checker ([`ledger`]) uses only what clients observed and knows nothing of the product. The
 //! checked properties are:
@@ -41,7 +41,6 @@
 //! QUIC itself, TLS, and the operating system's files and sockets are not simulated.
 
 mod absence;
-mod ambush;
 pub mod backlog_reads;
 mod bit_flips;
 pub mod catch_up;
@@ -63,6 +62,7 @@ mod fetched;
 mod groups;
 mod history;
 mod identities;
+mod isr_faults;
 mod ledger;
 mod machine;
 mod metadata_checker;

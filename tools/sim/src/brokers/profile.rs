@@ -31,7 +31,7 @@ pub(super) struct Profile {
     /// Whether one machine is overloaded and nearly out of space, with a topic that has short
     /// retention.
     pub(super) is_overloaded: bool,
-    /// Whether faults are injected during ISR changes; see [`super::ambush`].
+    /// Whether faults are injected during ISR changes; see [`super::isr_faults`].
     pub(super) has_isr_faults: bool,
     /// Whether topics are repeatedly created and deleted.
     pub(super) has_transient_topics: bool,

@@ -1,12 +1,12 @@
 //! The coordinator state machine. It routes inputs to transactional ids, and their results to the
 //! log, the partition leaders and the clients.
 //!
-//! `requests` handles requests, `completion` completes decided transactions, and `overdue` handles
+//! `requests` handles requests, `completion` completes decided transactions, and `timeouts` handles
 //! timeouts and expiry.
 
 mod completion;
-mod overdue;
 mod requests;
+mod timeouts;
 
 use std::collections::BTreeMap;
 

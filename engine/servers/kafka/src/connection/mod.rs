@@ -11,21 +11,21 @@
 //! does after every request. A client that stops reading responses or sending a request is
 //! disconnected only when the shard needs its memory: see [`millrace_shard::stall`].
 //!
-//! A connection moves to the shard that owns the partitions its client uses: see `home`.
+//! A connection moves to the shard that owns the partitions its client uses: see `handoff`.
 //!
 //! A connection ends when the client closes it, sends an invalid request or stays idle, or when the
 //! broker shuts down. On a client close or an orderly shutdown, started requests are answered
 //! first.
 
-mod account;
 mod arrivals;
 mod backlog;
 mod fetching;
 mod frames;
-mod home;
+mod handoff;
 mod login;
 mod produce_buffers;
 mod producing;
+mod stats;
 mod throttle;
 mod writer;
 
@@ -50,7 +50,7 @@ use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot};
 use millrace_shard::lockstep::Lockstep;
 use millrace_shard::metrics::Counter;
-use millrace_shard::notice::{Notify, Signal};
+use millrace_shard::notify::{Notify, Signal};
 use millrace_shard::partition::ValidationSampler;
 use millrace_shard::shard::Shard;
 
@@ -60,16 +60,16 @@ use super::dispatch::{self, Decoded, Reply};
 use super::listener::{self, ServedListener};
 use super::{fetch, groups, guard, large};
 use crate::KafkaShard;
-pub(crate) use account::list_connections;
 use arrivals::Arrivals;
 pub(crate) use arrivals::LaterRequests;
 use fetching::FetchSlot;
 pub(crate) use frames::Memory;
 use frames::{Frame, Frames, ReadEnd};
-pub(crate) use home::{Handoff, MovingConnection};
+pub(crate) use handoff::{Handoff, MovingConnection};
 pub(super) use login::{unexpected_authentication, unexpected_handshake};
 pub(crate) use produce_buffers::ProduceBuffers;
 use producing::ProduceTable;
+pub(crate) use stats::list_connections;
 use throttle::Throttle;
 
 /// Maximum requests in flight per connection. Most clients use about five; the rest is for clients
@@ -416,7 +416,8 @@ impl Connection {
             }
         };
         if let Some(frame) = frame_copy
-            && let Some(target) = home::target_shard(&self.shard, &self.handoff.borrow(), &request)
+            && let Some(target) =
+                handoff::target_shard(&self.shard, &self.handoff.borrow(), &request)
         {
             if let Request::Fetch(fetch) = &request {
                 // The client starts a new session on the other shard.

@@ -10,8 +10,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_kafka::RecordSet;
-use millrace_shard::pages::home_bytes::share;
 use millrace_shard::pages::lent::Lender;
+use millrace_shard::pages::local_page::share;
 use millrace_shard::pages::{Frames, Run, records_in};
 
 /// The batches of a run are copied if their average size is below this, roughly where a copy costs

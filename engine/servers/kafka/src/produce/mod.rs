@@ -16,7 +16,7 @@ mod countdown;
 mod forwarding;
 mod per_batch;
 mod transaction;
-mod unplaced;
+mod unknown_partitions;
 
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -225,7 +225,9 @@ impl Plan {
                             transaction: transaction.cloned(),
                             batch,
                             validation: context.sampler.validation(compression),
-                            earlier_rejection: unplaced::take_rejection(shard, topic, partition),
+                            earlier_rejection: unknown_partitions::take_rejection(
+                                shard, topic, partition,
+                            ),
                         };
                         self.add(
                             shard,
@@ -236,7 +238,12 @@ impl Plan {
                         );
                     }
                     Err(rejection) => {
-                        unplaced::record_rejected(shard, topic, partition, rejection.code);
+                        unknown_partitions::record_rejected(
+                            shard,
+                            topic,
+                            partition,
+                            rejection.code,
+                        );
                         shard.metrics().count_rejected_append(rejection.code);
                         append_results.reject(slot, rejection);
                     }

@@ -13,7 +13,7 @@ use millrace_operations::operations::readers::ConsumeOptions;
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::pages::Frames;
-use millrace_shard::pages::home_bytes::share;
+use millrace_shard::pages::local_page::share;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::{Address, Duplex, Port};
 use millrace_wire::{ConsumeOpen, ConsumeOpened};

@@ -42,7 +42,7 @@ use super::throttle::{ApplicableLimits, Permission, RECHECK_INTERVAL};
 use super::tier_messages::TierMessages;
 use super::translate::{leader_body, wire_mark};
 use crate::join::now_or_never;
-use crate::pages::home_bytes::share;
+use crate::pages::local_page::share;
 use crate::pages::{Frames, Run};
 use crate::partition::Partition;
 

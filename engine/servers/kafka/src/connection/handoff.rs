@@ -27,8 +27,8 @@ use millrace_shard::shard::Shard;
 
 use super::super::fetch;
 use super::super::listener::ConnectionPermit;
-use super::account::ConnectionStats;
 use super::login::Login;
+use super::stats::ConnectionStats;
 use crate::KafkaShard;
 use crate::share::{self, ConnectionSessions};
 
