@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millrace_client::{GroupOptions, OffsetReset, ProducerRecord};
-use millrace_model::Timestamp;
+use millrace_model::{PartitionId, Timestamp};
 use serde_json::{Value, json};
 
 use crate::logins::{connect_as, password_of, stored_passwords};
@@ -263,6 +263,7 @@ async fn every_route_responds() {
         response.starts_with("A batch is acknowledged after "),
         "{response}"
     );
+    assert_eq!(get(&rig, "latency?topic=orders")["window"], "start");
     assert_eq!(get(&rig, "cores")["shards"].as_array().unwrap().len(), 2);
 }
 
@@ -329,6 +330,52 @@ async fn records_are_read_in_both_directions() {
         );
         assert!([400, 404].contains(&response.status), "{missing}");
         assert!(response.json()["error"]["message"].is_string());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cursors_return_each_record_once_and_in_order() {
+    let rig = Rig::start();
+    let client = rig.client().await;
+    // The first topic's first batches exceed a request's bytes. The second has too many partitions
+    // for a forward read.
+    let cases = [
+        (20, 900_000, &["oldest", "@1", "newest"][..]),
+        (70, 1, &["newest"]),
+    ];
+    for (partitions, value_len, starts) in cases {
+        let topic = format!("t{partitions}");
+        let configs = [("retention.ms", "-1")];
+        client
+            .create_topic(&topic, Some(partitions), &configs)
+            .await
+            .unwrap();
+        let sender = producer(&client, &topic).await;
+        let timestamps = 1..=i64::from(partitions) + 5;
+        for (timestamp, partition) in timestamps.clone().zip((0..partitions).cycle()) {
+            let record = ProducerRecord::new("x".repeat(value_len))
+                .to_partition(PartitionId(partition))
+                .with_timestamp(Timestamp(timestamp));
+            sender.send(record).await.unwrap().await.unwrap();
+        }
+        for from in starts {
+            let (mut next, mut seen) = (Some(format!("from={from}")), Vec::new());
+            for _ in timestamps.clone() {
+                let Some(position) = &next else { break };
+                let page = get(&rig, &format!("topics/{topic}/records?limit=10&{position}"));
+                let records = page["records"].as_array().unwrap().iter();
+                seen.extend(records.map(|it| it["timestamp"].as_i64().unwrap()));
+                next = page["next"].as_str().map(|it| format!("cursor={it}"));
+            }
+            if *from == "newest" {
+                seen.reverse();
+            }
+            assert_eq!(
+                (seen, next),
+                (timestamps.clone().collect(), None),
+                "{topic}, {from}"
+            );
+        }
     }
 }
 

@@ -268,9 +268,11 @@ async fn recent_activity(
 /// `GET latency`.
 pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
     authorize(request)?;
-    let window = request.query.value("window").unwrap_or("1m");
+    let mut window = request.query.value("window").unwrap_or("1m");
     let topic = request.query.value("topic");
     if let Some(topic) = topic {
+        // A topic's histograms have no other window.
+        window = "start";
         topics::describe(request.shard, &request.caller(), topic)?;
     }
     let (now, failed_brokers) = match (window, topic) {
@@ -287,8 +289,7 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
             return Err(Problem::bad_request(message));
         }
     };
-    let is_all = window == "start" || topic.is_some();
-    let before = match is_all {
+    let before = match window == "start" {
         true => None,
         false => Some(document(request, "format=json").await?.0),
     };

@@ -34,10 +34,12 @@ const MAX_OPENED: usize = 512;
 /// Minimum number of records read from a partition at a time, unless the request's limit is lower.
 const MIN_READ_AHEAD: usize = 8;
 
-/// Maximum log bytes read per request. The last batch may exceed it.
+/// Maximum log bytes read per request. The first read of each partition and the last batch may
+/// exceed it.
 const MAX_READ: u64 = 16 << 20;
 
-/// Time after which a request starts no further read. Decoding can be slower than reading.
+/// Time after which a request reads only what it needs to advance.
+/// Decoding can be slower than reading.
 const MAX_TIME: Duration = Duration::from_secs(30);
 
 /// Approximate maximum response size in bytes. The last record may exceed it.
@@ -56,7 +58,7 @@ pub(super) struct PartitionCursor {
     /// Records that have been read but not yet returned.
     pub(super) records: VecDeque<Record>,
     pub(super) is_end: bool,
-    pub(super) is_started: bool,
+    is_started: bool,
     /// Whether a search reads this partition before the others.
     pub(super) has_priority: bool,
     /// The approximate timestamp of the next record when reading backward.
@@ -111,10 +113,12 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
     let started_at = millrace_runtime::now();
     while records.len() < limit && cost < MAX_RESPONSE_LEN {
         // A partition with nothing buffered may hold the next record, so read it first.
-        let unread = cursors.iter().position(|partition| match plan.direction {
-            Direction::Forward => partition.records.is_empty() && !partition.is_end,
-            Direction::Back => false,
-        });
+        let unread = (0..cursors.len())
+            .filter(|at| match plan.direction {
+                Direction::Forward => cursors[*at].records.is_empty() && !cursors[*at].is_end,
+                Direction::Back => false,
+            })
+            .min_by_key(|at| cursors[*at].is_started);
         let Some(at) = unread.or_else(|| next_in_time_order(&cursors, plan.direction)) else {
             break;
         };
@@ -124,7 +128,13 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
             records.push(record);
             continue;
         }
-        if scanned.bytes >= MAX_READ || millrace_runtime::elapsed(started_at) >= MAX_TIME {
+        let remaining_bytes = match millrace_runtime::elapsed(started_at) < MAX_TIME {
+            true => MAX_READ.saturating_sub(scanned.bytes),
+            false => 0,
+        };
+        // Buffered records are discarded, so a request that ended earlier might never advance.
+        let has_advanced = cursors[at].is_started || !records.is_empty();
+        if remaining_bytes == 0 && has_advanced {
             break;
         }
         let requested = RecordRange {
@@ -133,7 +143,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
             since: None,
             query: Arc::clone(&query),
             records: (2 * limit / cursors.len()).max(MIN_READ_AHEAD).min(limit),
-            bytes: MAX_READ - scanned.bytes,
+            bytes: remaining_bytes.clamp(1, MAX_READ / cursors.len() as u64),
             shown: LISTED_BYTES,
         };
         let page = cluster_queries
@@ -146,7 +156,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
     }
     Ok(json(&Records {
         records,
-        next: cursor(&cursors, plan.direction),
+        next: cursor(&cursors, &plan, plan.direction),
         looked_at: scanned,
         undecoded,
         held_back: unstable_offsets(&ends),
@@ -374,27 +384,37 @@ pub(super) fn parse_cursor(text: &str) -> Option<ReadPlan> {
 
 /// Returns the cursor from which to resume, such as `3:91204117,0:17`. A trailing `*` covers
 /// partitions not started yet. Returns `None` if all records have been returned.
-pub(super) fn cursor(cursors: &[PartitionCursor], direction: Direction) -> Option<String> {
+pub(super) fn cursor(
+    cursors: &[PartitionCursor],
+    plan: &ReadPlan,
+    direction: Direction,
+) -> Option<String> {
     if cursors
         .iter()
         .all(|partition| partition.is_end && partition.records.is_empty())
     {
         return None;
     }
-    // With many partitions, list only those that have been read.
-    let is_listed = |partition: &&PartitionCursor| {
-        cursors.len() <= MAX_MERGED_PARTITIONS || partition.is_started
-    };
-    let entries = cursors.iter().filter(is_listed).filter_map(|partition| {
-        let offset = partition.resume_offset(direction)?;
+    // Unavailable partitions keep their offsets.
+    let mut offsets = BTreeMap::from_iter(plan.start_offsets.iter().copied());
+    for partition in cursors {
+        let index = partition.log.partition.0;
         let is_exhausted = partition.is_end && partition.records.is_empty();
         // A partition read back to its start must stay listed, or it would be read again from the
         // end.
-        (!is_exhausted || direction == Direction::Back)
-            .then(|| format!("{}:{offset}", partition.log.partition))
-    });
-    let mut entries: Vec<String> = entries.collect();
-    if direction == Direction::Back && cursors.iter().any(|partition| !partition.is_started) {
+        match partition.resume_offset(direction) {
+            Some(offset) if !is_exhausted || direction == Direction::Back => {
+                offsets.insert(index, offset)
+            }
+            _ => offsets.remove(&index),
+        };
+    }
+    let mut entries = Vec::from_iter(
+        offsets
+            .iter()
+            .map(|(index, offset)| format!("{index}:{offset}")),
+    );
+    if cursors.iter().any(|it| it.from == StartPosition::End) {
         entries.push("*".to_owned());
     }
     let entries = entries.join(",");
@@ -503,6 +523,28 @@ pub(super) async fn describe(
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
+
+    #[test]
+    fn a_cursor_keeps_the_offsets_of_unavailable_partitions() {
+        let available = PartitionCursor {
+            log: LogId {
+                topic: millrace_model::TopicId([1; 16]),
+                partition: PartitionId(0),
+            },
+            from: StartPosition::End,
+            records: VecDeque::new(),
+            is_end: false,
+            is_started: false,
+            has_priority: false,
+            next_timestamp: 0,
+            fraction_read: 0.0,
+        };
+        for text in ["3:17,*", "f3:17,*"] {
+            let plan = parse_cursor(text).unwrap();
+            let next = cursor(std::slice::from_ref(&available), &plan, plan.direction);
+            assert_eq!(next.unwrap(), text);
+        }
+    }
 
     #[test]
     fn a_pagination_cursor_round_trips() {

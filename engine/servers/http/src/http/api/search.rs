@@ -72,6 +72,7 @@ struct StreamState {
     console: Rc<Console>,
     client: HttpClient,
     topic: TopicId,
+    plan: ReadPlan,
     cursors: Vec<PartitionCursor>,
     query: Arc<Query>,
     missing: Vec<Missing>,
@@ -131,7 +132,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
         None => ReadPlan::all_partitions(Direction::Back, StartPosition::End),
     };
     let search = Search {
-        stream: open_stream(request, name, &plan).await?,
+        stream: open_stream(request, name, plan).await?,
         since,
         started_at: millrace_runtime::now(),
         progress: Progress::default(),
@@ -150,7 +151,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
 async fn open_stream(
     request: &Request<'_>,
     name: &str,
-    plan: &ReadPlan,
+    plan: ReadPlan,
 ) -> Result<StreamState, Problem> {
     let topic = readable_topic(request, name)?;
     let partition_filter = request
@@ -160,7 +161,7 @@ async fn open_stream(
     let query = query(request)?;
     let permit = request.console.stream_permit().await?;
     let (mut cursors, ends, missing) =
-        open_cursors(request, &topic, plan, partition_filter, &query).await?;
+        open_cursors(request, &topic, &plan, partition_filter, &query).await?;
     if let Some(key) = query.key() {
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         let likely = likely_partitions(key.as_bytes(), count);
@@ -172,6 +173,7 @@ async fn open_stream(
         console: Rc::clone(request.console),
         client: request.client.clone(),
         topic: topic.id,
+        plan,
         cursors,
         query,
         missing,
@@ -287,7 +289,7 @@ impl Search {
             .map(|partition| partition.fraction_read)
             .sum();
         self.progress.part = parts / cursors.len().max(1) as f64;
-        let cursor = cursor(cursors, Direction::Back);
+        let cursor = cursor(cursors, &self.stream.plan, Direction::Back);
         let progress = event("progress", cursor.as_deref(), &self.progress);
         self.events.push_back(progress);
     }
@@ -297,7 +299,8 @@ impl Search {
         self.is_finished = true;
         let end = SearchEnd {
             why: reason,
-            cursor: cursor(&self.stream.cursors, Direction::Back).filter(|_| reason != "all"),
+            cursor: cursor(&self.stream.cursors, &self.stream.plan, Direction::Back)
+                .filter(|_| reason != "all"),
             records: self.progress.records,
             missing: std::mem::take(&mut self.stream.missing),
             held_back: self.stream.held_back,
@@ -316,7 +319,7 @@ pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
         None => ReadPlan::all_partitions(Direction::Forward, StartPosition::End),
     };
     let follow = Follow {
-        stream: open_stream(request, name, &plan).await?,
+        stream: open_stream(request, name, plan).await?,
         reported: FollowProgress::default(),
         is_first: true,
         allowance: MAX_RECORDS_PER_SECOND as f64,
@@ -358,7 +361,7 @@ impl Follow {
                 continue;
             }
             self.stream.reported_at = millrace_runtime::now();
-            let resume_cursor = cursor(&self.stream.cursors, Direction::Forward);
+            let resume_cursor = cursor(&self.stream.cursors, &self.stream.plan, Direction::Forward);
             events.push(event("progress", resume_cursor.as_deref(), &self.reported));
             return Some(events.concat().into());
         }
@@ -401,7 +404,6 @@ impl Follow {
             } else {
                 partition.from = StartPosition::At(page.next);
             }
-            partition.is_started = true;
             records.extend(page.records);
         }
         // The reads may have returned records that were written after a permission ended.
