@@ -397,7 +397,7 @@ fn dev() -> Command {
     Command::new("dev")
         .about("Run a test broker on free ports, with data in memory, until standard input is closed")
         .after_help(
-            "Prints one line of JSON with its addresses when it is ready, or with an error. All data is deleted on exit.\nPOST {\"advance_ms\": 60000} to /dev/clock on its HTTP address to advance its clock.",
+            "Prints one line of JSON with its addresses when it is ready, or with an error. All data is deleted on exit.\nThe defaults above are those of `serve`. MILLRACE_CONFIG is not read, and --data-dir is refused.\nPOST {\"advance_ms\": 60000} to /dev/clock on its HTTP address to advance its clock.",
         )
         .args([topic, topics, nodes, clock, keep])
 }

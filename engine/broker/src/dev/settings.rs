@@ -26,6 +26,7 @@ pub(super) const DEFAULTS: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
+    ("group.streams.initial.rebalance.delay.ms", "0"),
     ("log.level", "warn"),
 ];
 
