@@ -1,10 +1,13 @@
 //! Tests the audit log of authentications, denials and changes.
 
-use millrace_client::{Client, ConnectOptions, Credentials};
+use millrace_client::{
+    Client, CommitOffset, CommittedOffset, ConnectOptions, Credentials, TopicPartitions,
+};
+use millrace_model::Offset;
 use serde_json::{Value, json};
 
 use crate::logins::{connect_as, options_of, stored_passwords};
-use crate::rig::Rig;
+use crate::rig::{Rig, log_of};
 
 /// The documentation of the audit file.
 const PAGE: &str = include_str!("../../../../docs/security.md");
@@ -15,6 +18,33 @@ fn has_entry(lines: &[Value], expected: &Value) -> bool {
     lines.iter().any(is_match)
 }
 
+async fn delete_records_and_offsets(client: &Client) {
+    let log = log_of(client, "t", 0).await;
+    client
+        .delete_records(log, Some(Offset::ZERO))
+        .await
+        .unwrap();
+    let committed = CommittedOffset {
+        offset: Offset::ZERO,
+        leader_epoch: None,
+        metadata: String::new(),
+    };
+    let offset = CommitOffset {
+        topic: "t".to_owned(),
+        partition: 0,
+        committed,
+    };
+    client.reset_group_offsets("g", vec![offset]).await.unwrap();
+    let partitions = TopicPartitions {
+        topic: "t".to_owned(),
+        partitions: vec![0],
+    };
+    client
+        .delete_group_offsets("g", vec![partitions])
+        .await
+        .unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_file_records_logins_denials_and_changes() {
     let directory = tempfile::tempdir().unwrap();
@@ -22,6 +52,7 @@ async fn the_file_records_logins_denials_and_changes() {
     let mut rig = Rig::start_with(|config| config.audit_file.0 = Some(file.clone()));
     let local = rig.client().await;
     local.create_topic("t", Some(1), &[]).await.unwrap();
+    delete_records_and_offsets(&local).await;
     local
         .create_user("admin", stored_passwords("admin"), false)
         .await
@@ -47,6 +78,8 @@ async fn the_file_records_logins_denials_and_changes() {
     let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
     let lines: Vec<Value> = lines.collect();
     for expected in [
+        json!({"event": "change", "operation": "Delete", "resource": "partition", "name": "t-0: records before 0"}),
+        json!({"event": "change", "operation": "Delete", "resource": "group", "name": "g: offsets"}),
         json!({"event": "change", "principal": "User:ANONYMOUS", "operation": "Create", "resource": "topic", "name": "t"}),
         json!({"event": "change", "principal": "User:ANONYMOUS", "operation": "Create", "resource": "rule"}),
         json!({"event": "change", "principal": "User:admin", "operation": "Alter", "resource": "user", "name": "alice"}),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 use millrace_controller::QUIC_LISTENER;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, Offset, PartitionId};
 use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
 use millrace_shard::audit::{Audit, ChangeKind, Origin, truncate};
@@ -89,7 +89,7 @@ impl Caller<'_> {
 
     /// Records a change by this caller in the audit log: a log message, the operation and the
     /// resource type.
-    pub(crate) fn audit_change(
+    pub fn audit_change(
         &self,
         message: &'static str,
         operation: Operation,
@@ -104,6 +104,25 @@ impl Caller<'_> {
         };
         self.audit
             .record_change(self, self.origin(), kind, &subject);
+    }
+
+    /// Records a DeleteRecords request in the audit file only, because Kafka Streams sends one every
+    /// 30 seconds.
+    pub(super) fn audit_record_deletion(
+        &self,
+        topic: &str,
+        partition: PartitionId,
+        before: Option<Offset>,
+    ) {
+        let kind = ChangeKind {
+            message: "record deletion requested",
+            operation: Operation::Delete.name(),
+            resource: "partition",
+        };
+        let end = before.map_or_else(|| "the high watermark".to_owned(), |it| it.to_string());
+        let subject = format!("{topic}-{partition}: records before {end}");
+        self.audit
+            .record_routine_change(self.origin(), kind, &subject);
     }
 
     /// Returns the caller's details for the audit file.

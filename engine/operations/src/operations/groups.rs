@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use millrace_groups::{Client, ListedGroup, Request, Response, TransactionalCommit};
 use millrace_macros::boxed;
+use millrace_model::ErrorCode;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
@@ -28,17 +29,19 @@ pub async fn call(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) 
         heartbeat.permissions = topic_permissions(shard, caller);
     }
     let deleted = match &request {
-        Request::Delete { group } => Some(group.clone()),
+        Request::Delete { group } => Some(("group deleted", group.clone())),
+        Request::DeleteOffsets { group, .. } => {
+            Some(("group offsets deleted", format!("{group}: offsets")))
+        }
         _ => None,
     };
     let response = Groups::of(shard).call(client(caller), request).await;
-    if let (Some(group), Response::Done) = (deleted, &response) {
-        caller.audit_change(
-            "group deleted",
-            Operation::Delete,
-            "group",
-            group.escape_debug(),
-        );
+    let has_succeeded = match &response {
+        Response::OffsetsDeleted(codes) => codes.contains(&ErrorCode::None),
+        response => matches!(response, Response::Done),
+    };
+    if let Some((message, subject)) = deleted.filter(|_| has_succeeded) {
+        caller.audit_change(message, Operation::Delete, "group", subject.escape_debug());
     }
     let response = match (denied, response) {
         (DeniedItems::FilterResponse, Response::Listed(groups)) => {

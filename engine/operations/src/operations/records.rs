@@ -199,6 +199,8 @@ pub async fn delete_before(
     let queries = queries.into_iter().map(|query| {
         let (log, before) = query?;
         shard.metadata().check_writable(log)?;
+        // A deletion that times out may still take effect, so the request is recorded.
+        caller.audit_record_deletion(&shard.metadata().name(log.topic), log.partition, before);
         Ok((log, before))
     });
     let delete = |shard: Rc<Shard>, log, before| async move {

@@ -150,7 +150,10 @@ pub async fn write_markers(
     if is_allowed {
         let origin = match caller.broker() {
             Some(_) => coordinator::MarkerOrigin::Coordinator,
-            None => coordinator::MarkerOrigin::Administrator,
+            None => {
+                audit_markers(caller, &markers);
+                coordinator::MarkerOrigin::Administrator
+            }
         };
         return coordinator::write_markers(shard, origin, markers).await;
     }
@@ -159,4 +162,23 @@ pub async fn write_markers(
         vec![ErrorCode::ClusterAuthorizationFailed; partitions.sum()]
     };
     markers.iter().map(partitions).collect()
+}
+
+fn audit_markers(caller: &Caller<'_>, markers: &[MarkerToWrite]) {
+    for marker in markers {
+        let result = if marker.commit { "commit" } else { "abort" };
+        for it in &marker.partitions {
+            let (topic, producer) = (it.topic.escape_debug(), marker.producer.id);
+            let subject = format_args!(
+                "{topic}: {result} for producer {producer} in partitions {:?}",
+                it.partitions
+            );
+            caller.audit_change(
+                "transaction marker requested",
+                Operation::Alter,
+                "topic",
+                subject,
+            );
+        }
+    }
 }

@@ -173,6 +173,16 @@ impl Audit {
         self.audit_file.record_change(origin, kind, what);
     }
 
+    /// Records a change in the audit file, but not in the log or among the recent changes.
+    pub fn record_routine_change(
+        &self,
+        origin: Origin<'_>,
+        kind: ChangeKind,
+        description: &dyn fmt::Display,
+    ) {
+        self.audit_file.write_change(origin, kind, description);
+    }
+
     fn count_rejection(&self, key: String) -> Option<u64> {
         let now = millrace_runtime::now();
         self.rejections.borrow_mut().count_occurrence(key, now)
@@ -189,6 +199,10 @@ impl AuditFile {
     ) {
         self.recent
             .record(clock::timestamp(), &origin, kind, &description.to_string());
+        self.write_change(origin, kind, description);
+    }
+
+    fn write_change(&self, origin: Origin<'_>, kind: ChangeKind, description: &dyn fmt::Display) {
         if self.is_enabled() {
             self.record(&Event {
                 operation: Some(kind.operation),

@@ -153,7 +153,12 @@ async fn alter(
         let caller = context.caller();
         caller.authorize(Operation::AlterConfigs, rules::Resource::CLUSTER)?;
         check_broker(shard, name)?;
-        return alter_loggers(&requested_changes, validate_only);
+        alter_loggers(&requested_changes, validate_only)?;
+        for (logger, ..) in requested_changes.iter().filter(|_| !validate_only) {
+            let subject = format_args!("logger {logger:?}");
+            caller.audit_change("log level changed", Operation::Alter, "setting", subject);
+        }
+        return Ok(());
     }
     let subject = subject(shard, ResourceType::from_i8(kind)?, name)?;
     let resource = Resource::of(shard, subject);
