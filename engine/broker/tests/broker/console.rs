@@ -1,6 +1,6 @@
 //! Tests the responses and errors of each route of the console API.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -562,6 +562,24 @@ async fn a_search_reports_its_hits_and_its_completion() {
     );
     let invalid = call(&rig, "GET /api/v1/topics/orders/search?q=%22", "", "");
     assert_eq!(invalid.status, 400);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_partition_does_not_stop_following() {
+    let rig = populated_rig().await;
+    let mut stream = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
+    stream
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    let request = "GET /api/v1/topics/orders/follow HTTP/1.1\r\nhost: localhost\r\nlast-event-id: f0:0,1:99\r\n\r\n";
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+    let before = Vec::from_iter(lines.by_ref().take_while(|it| it != "event: progress"));
+    for event in ["event: hit", "event: error"] {
+        assert!(before.iter().any(|it| it == event), "{before:?}");
+    }
+    // The failed partition continues at its end.
+    assert!(lines.next().unwrap().ends_with(",*"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

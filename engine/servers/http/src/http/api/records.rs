@@ -70,8 +70,8 @@ pub(super) struct PartitionCursor {
 /// The start positions and direction of a read.
 pub(super) struct ReadPlan {
     direction: Direction,
-    /// Start offsets by partition. Partitions not listed start at `others`.
-    start_offsets: Vec<(u32, Offset)>,
+    /// Start positions by partition. Partitions not listed start at `others`.
+    start_positions: Vec<(u32, StartPosition)>,
     others: Option<StartPosition>,
 }
 
@@ -80,7 +80,7 @@ impl ReadPlan {
     pub(super) const fn all_partitions(direction: Direction, from: StartPosition) -> Self {
         Self {
             direction,
-            start_offsets: Vec::new(),
+            start_positions: Vec::new(),
             others: Some(from),
         }
     }
@@ -97,7 +97,7 @@ pub(super) fn readable_topic(request: &Request<'_>, name: &str) -> Result<Cluste
 /// `GET topics/NAME/records`.
 pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
     let topic = readable_topic(request, name)?;
-    let plan = read_plan(request)?;
+    let mut plan = read_plan(request)?;
     let partition_filter: Option<u32> = request
         .query
         .number("partition")
@@ -106,7 +106,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
     let limit = request.limit()?;
     let _permit = request.console.read_permit().await?;
     let (mut cursors, ends, missing) =
-        open_cursors(request, &topic, &plan, partition_filter, &query).await?;
+        open_cursors(request, &topic, &mut plan, partition_filter, &query).await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let (mut records, mut scanned) = (Vec::new(), ScanTotals::default());
     let (mut cost, mut undecoded) = (0, Undecoded::default());
@@ -224,11 +224,11 @@ fn next_in_time_order(cursors: &[PartitionCursor], direction: Direction) -> Opti
 }
 
 /// Returns the partitions to read, their start and end offsets, and the partitions that are left
-/// out or unavailable.
+/// out or unavailable. Lists the latter in `plan`, so that cursors keep their positions.
 pub(super) async fn open_cursors(
     request: &Request<'_>,
     topic: &ClusterTopic,
-    plan: &ReadPlan,
+    plan: &mut ReadPlan,
     partition_filter: Option<u32>,
     query: &Query,
 ) -> Result<(Vec<PartitionCursor>, Vec<ReadableRange>, Vec<Missing>), Problem> {
@@ -239,17 +239,17 @@ pub(super) async fn open_cursors(
         let code = ErrorCode::UnknownTopicOrPartition;
         return Err(Problem::new(StatusCode::NOT_FOUND, code, message));
     }
-    let start_offset = |log: &LogId| {
-        let mut start_offsets = plan.start_offsets.iter();
-        let start_offset = start_offsets.find(|(partition, _)| *partition == log.partition.0);
-        start_offset
-            .map(|(_, offset)| StartPosition::At(*offset))
+    let start_position = |log: &LogId| {
+        let mut start_positions = plan.start_positions.iter();
+        let start_position = start_positions.find(|(partition, _)| *partition == log.partition.0);
+        start_position
+            .map(|(_, position)| *position)
             .or(plan.others)
     };
     let is_selected = |log: &LogId| {
         partition_filter.is_none_or(|partition_filter| partition_filter == log.partition.0)
             && query.may_match_in(log.partition.0)
-            && start_offset(log).is_some()
+            && start_position(log).is_some()
     };
     let requested: Vec<_> = topic.logs().filter(|(log, _)| is_selected(log)).collect();
     let mut remaining = requested.len().saturating_sub(MAX_OPENED);
@@ -258,15 +258,17 @@ pub(super) async fn open_cursors(
         let (leader, caller) = (partition.leader.or(partition.last_leader), &caller);
         async move { (*log, leader, cluster_queries.ends(caller, *log).await) }
     });
-    let (mut cursors, mut ends) = (Vec::new(), Vec::new());
+    let (mut cursors, mut ends, mut unavailable) = (Vec::new(), Vec::new(), Vec::new());
     let mut failed_brokers: BTreeMap<(Option<BrokerId>, String), u32> = BTreeMap::new();
     for (log, leader, offsets) in join::all(calls, MAX_CONCURRENCY).await {
+        let from = start_position(&log).expect("partitions without a position were filtered out");
         let offsets = match offsets {
             Ok(offsets) => offsets,
             Err(rejection) => {
                 *failed_brokers
                     .entry((leader, rejection.message))
                     .or_default() += 1;
+                unavailable.push((log.partition.0, from));
                 continue;
             }
         };
@@ -278,7 +280,7 @@ pub(super) async fn open_cursors(
         });
         cursors.push(PartitionCursor {
             log,
-            from: start_offset(&log).expect("partitions without a position were filtered out"),
+            from,
             records: VecDeque::new(),
             is_end: false,
             is_started: false,
@@ -287,6 +289,7 @@ pub(super) async fn open_cursors(
             fraction_read: 0.0,
         });
     }
+    plan.start_positions.extend(unavailable);
     let failed_brokers = failed_brokers.into_iter();
     let failed_brokers = failed_brokers.map(|((broker, reason), partitions)| Missing {
         broker: broker.map(|broker| broker.0),
@@ -342,7 +345,7 @@ fn read_plan(request: &Request<'_>) -> Result<ReadPlan, Problem> {
             (None, Some(position)) => match (position.0.parse(), position.1.parse()) {
                 (Ok(partition), Ok(offset)) => Ok(ReadPlan {
                     direction: Direction::Forward,
-                    start_offsets: vec![(partition, Offset(offset))],
+                    start_positions: vec![(partition, StartPosition::At(Offset(offset)))],
                     others: None,
                 }),
                 _ => Err(unknown_position(from)),
@@ -368,22 +371,28 @@ pub(super) fn parse_cursor(text: &str) -> Option<ReadPlan> {
         Some(text) => (text.trim_end_matches(','), Some(StartPosition::End)),
         None => (text, None),
     };
-    let start_offsets = text
+    let start_positions = text
         .split(',')
         .filter(|entry| !entry.is_empty())
         .map(|entry| {
-            let (partition, offset) = entry.split_once(':')?;
-            Some((partition.parse().ok()?, Offset(offset.parse().ok()?)))
+            let (partition, position) = entry.split_once(':')?;
+            let position = match (position, position.strip_prefix('@')) {
+                ("oldest", _) => StartPosition::Start,
+                ("newest", _) => StartPosition::End,
+                (_, Some(time)) => StartPosition::Since(Timestamp(time.parse().ok()?)),
+                (offset, None) => StartPosition::At(Offset(offset.parse().ok()?)),
+            };
+            Some((partition.parse().ok()?, position))
         });
     Some(ReadPlan {
         direction,
-        start_offsets: start_offsets.collect::<Option<_>>()?,
+        start_positions: start_positions.collect::<Option<_>>()?,
         others,
     })
 }
 
 /// Returns the cursor from which to resume, such as `3:91204117,0:17`. A trailing `*` covers
-/// partitions not started yet. Returns `None` if all records have been returned.
+/// partitions not started yet. Returns `None` if no available partition has further records.
 pub(super) fn cursor(
     cursors: &[PartitionCursor],
     plan: &ReadPlan,
@@ -395,8 +404,8 @@ pub(super) fn cursor(
     {
         return None;
     }
-    // Unavailable partitions keep their offsets.
-    let mut offsets = BTreeMap::from_iter(plan.start_offsets.iter().copied());
+    // Unavailable partitions keep their positions.
+    let mut positions = BTreeMap::from_iter(plan.start_positions.iter().copied());
     for partition in cursors {
         let index = partition.log.partition.0;
         let is_exhausted = partition.is_end && partition.records.is_empty();
@@ -404,16 +413,17 @@ pub(super) fn cursor(
         // end.
         match partition.resume_offset(direction) {
             Some(offset) if !is_exhausted || direction == Direction::Back => {
-                offsets.insert(index, offset)
+                positions.insert(index, StartPosition::At(offset))
             }
-            _ => offsets.remove(&index),
+            _ => positions.remove(&index),
         };
     }
-    let mut entries = Vec::from_iter(
-        offsets
-            .iter()
-            .map(|(index, offset)| format!("{index}:{offset}")),
-    );
+    let mut entries = Vec::from_iter(positions.iter().map(|(index, position)| match position {
+        StartPosition::Start => format!("{index}:oldest"),
+        StartPosition::End => format!("{index}:newest"),
+        StartPosition::Since(time) => format!("{index}:@{}", time.0),
+        StartPosition::At(offset) => format!("{index}:{offset}"),
+    }));
     if cursors.iter().any(|it| it.from == StartPosition::End) {
         entries.push("*".to_owned());
     }
@@ -525,7 +535,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_keeps_the_offsets_of_unavailable_partitions() {
+    fn a_cursor_keeps_the_positions_of_unavailable_partitions() {
         let available = PartitionCursor {
             log: LogId {
                 topic: millrace_model::TopicId([1; 16]),
@@ -539,7 +549,7 @@ mod tests {
             next_timestamp: 0,
             fraction_read: 0.0,
         };
-        for text in ["3:17,*", "f3:17,*"] {
+        for text in ["3:17,4:newest,*", "f3:17,4:oldest,5:@9,*"] {
             let plan = parse_cursor(text).unwrap();
             let next = cursor(std::slice::from_ref(&available), &plan, plan.direction);
             assert_eq!(next.unwrap(), text);
@@ -550,8 +560,9 @@ mod tests {
     fn a_pagination_cursor_round_trips() {
         let plan = parse_cursor("3:91204117,0:17,*").unwrap();
         assert_eq!(
-            plan.start_offsets,
+            plan.start_positions,
             [(3, Offset(91_204_117)), (0, Offset(17))]
+                .map(|(index, offset)| (index, StartPosition::At(offset)))
         );
         assert!(plan.direction == Direction::Back && plan.others == Some(StartPosition::End));
         let plan = parse_cursor("f0:17").unwrap();

@@ -26,9 +26,10 @@ use millrace_console::query::Query;
 use millrace_console::record::{LISTED_BYTES, Record};
 use millrace_console::responses::{FollowProgress, Missing, Progress, SearchEnd, Undecoded};
 use millrace_console::time;
-use millrace_model::{Timestamp, TopicId};
+use millrace_model::{ErrorCode, Timestamp, TopicId};
 use millrace_net::http::Reply;
 use millrace_operations::operations::browse::{Direction, RecordRange, StartPosition};
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::budget::Permit;
 use millrace_shard::clock;
@@ -151,7 +152,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
 async fn open_stream(
     request: &Request<'_>,
     name: &str,
-    plan: ReadPlan,
+    mut plan: ReadPlan,
 ) -> Result<StreamState, Problem> {
     let topic = readable_topic(request, name)?;
     let partition_filter = request
@@ -161,7 +162,7 @@ async fn open_stream(
     let query = query(request)?;
     let permit = request.console.stream_permit().await?;
     let (mut cursors, ends, missing) =
-        open_cursors(request, &topic, &plan, partition_filter, &query).await?;
+        open_cursors(request, &topic, &mut plan, partition_filter, &query).await?;
     if let Some(key) = query.key() {
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         let likely = likely_partitions(key.as_bytes(), count);
@@ -258,7 +259,10 @@ impl Search {
         }
         stream.cursors[at].add_page(page);
         shard.replicas().throttle_reader(read).await;
-        if millrace_runtime::elapsed(stream.reported_at) >= PROGRESS_INTERVAL {
+        // A client that reconnects receives the hits since the last cursor again.
+        if !self.events.is_empty()
+            || millrace_runtime::elapsed(stream.reported_at) >= PROGRESS_INTERVAL
+        {
             stream.reported_at = millrace_runtime::now();
             self.report_progress();
         }
@@ -346,10 +350,15 @@ impl Follow {
                 sleep(POLL_INTERVAL).await;
             }
             let mut events = Vec::new();
-            match self.read_new_records().await {
-                Ok(records) => {
-                    events.extend(records.iter().map(|record| event("hit", None, record)))
-                }
+            let result = self
+                .read_new_records()
+                .await
+                .and_then(|(records, failure)| {
+                    events.extend(records.iter().map(|record| event("hit", None, record)));
+                    failure.map_or(Ok(()), |it| Err(it.into()))
+                });
+            match result {
+                Ok(()) => {}
                 Err(problem) if DENIED.contains(&problem.status()) => {
                     self.is_finished = true;
                     return Some(event("error", None, &problem.body()));
@@ -368,9 +377,10 @@ impl Follow {
         None
     }
 
-    async fn read_new_records(&mut self) -> Result<Vec<Record>, Problem> {
+    /// Returns the new records, and the error of a partition that cannot be read.
+    async fn read_new_records(&mut self) -> Result<(Vec<Record>, Option<Rejection>), Problem> {
         self.stream.renew()?;
-        let mut records = Vec::new();
+        let (mut records, mut failure) = (Vec::new(), None);
         let seconds = millrace_runtime::elapsed(self.scanned_at).as_secs_f64();
         self.scanned_at = millrace_runtime::now();
         self.allowance = (self.allowance + seconds * MAX_RECORDS_PER_SECOND as f64)
@@ -389,21 +399,28 @@ impl Follow {
                 bytes: CHUNK_BYTES,
                 shown: LISTED_BYTES,
             };
-            let page = cluster_queries
+            let page = match cluster_queries
                 .read(&caller, partition.log, requested)
-                .await?;
-            self.reported.records += page.next.0.saturating_sub(page.start.0);
-            if !page.is_end {
+                .await
+            {
+                Ok(page) => page,
+                Err(rejection) => {
+                    if rejection.code == ErrorCode::OffsetOutOfRange {
+                        partition.from = StartPosition::End;
+                    }
+                    failure = Some(rejection);
+                    continue;
+                }
+            };
+            let mut next = page.next;
+            if !page.is_end
+                && let Ok(ends) = cluster_queries.ends(&caller, partition.log).await
+            {
                 // Records arrive faster than they can be sent: count and skip the rest.
-                let end = cluster_queries
-                    .ends(&caller, partition.log)
-                    .await?
-                    .high_watermark;
-                self.reported.records += end.0.saturating_sub(page.next.0);
-                partition.from = StartPosition::At(end);
-            } else {
-                partition.from = StartPosition::At(page.next);
+                next = ends.high_watermark;
             }
+            self.reported.records += next.0.saturating_sub(page.start.0);
+            partition.from = StartPosition::At(next);
             records.extend(page.records);
         }
         // The reads may have returned records that were written after a permission ended.
@@ -411,6 +428,6 @@ impl Follow {
         records.truncate(allowed);
         self.allowance -= records.len() as f64;
         self.reported.shown += records.len() as u64;
-        Ok(records)
+        Ok((records, failure))
     }
 }
