@@ -78,7 +78,7 @@ async fn the_file_records_logins_denials_and_changes() {
     let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
     let lines: Vec<Value> = lines.collect();
     for expected in [
-        json!({"event": "change", "operation": "Delete", "resource": "partition", "name": "t-0: records before 0"}),
+        json!({"event": "change", "operation": "Delete", "resource": "partition", "name": "t-0: request for records before 0"}),
         json!({"event": "change", "operation": "Delete", "resource": "group", "name": "g: offsets"}),
         json!({"event": "change", "principal": "User:ANONYMOUS", "operation": "Create", "resource": "topic", "name": "t"}),
         json!({"event": "change", "principal": "User:ANONYMOUS", "operation": "Create", "resource": "rule"}),

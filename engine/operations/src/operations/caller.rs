@@ -120,7 +120,7 @@ impl Caller<'_> {
             resource: "partition",
         };
         let end = before.map_or_else(|| "the high watermark".to_owned(), |it| it.to_string());
-        let subject = format!("{topic}-{partition}: records before {end}");
+        let subject = format!("{topic}-{partition}: request for records before {end}");
         self.audit
             .record_routine_change(self.origin(), kind, &subject);
     }
