@@ -12,7 +12,7 @@ use millrace_shard::budget::Permit;
 use millrace_shard::join::now_or_never;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::metrics::Counter;
-use millrace_shard::notify::Signal;
+use millrace_shard::notice::Signal;
 use millrace_shard::pages::Run;
 use millrace_shard::partition::{Access, BatchInput, LogRead, Partition, ProducedBatch};
 use millrace_shard::shard::Shard;

@@ -13,7 +13,7 @@ use std::time::Instant;
 use millrace_model::{ErrorCode, Offset};
 use millrace_wire::Ack;
 
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::trace::Trace;
 
 /// The result of appending a frame, and the time its acknowledgement became due.

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use millrace_model::ErrorCode;
 
-use crate::notify::{Notify, Signal};
+use crate::notice::{Notify, Signal};
 
 /// Time in which a client must transfer [`PROGRESS_BYTES`] bytes to not count as slow.
 pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);

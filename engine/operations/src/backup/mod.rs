@@ -34,7 +34,7 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_shard::join;
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
 use millrace_tier::document::DocumentError;

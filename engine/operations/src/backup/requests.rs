@@ -13,7 +13,7 @@ use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
 use millrace_shard::clock;
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 use serde::Serialize;
 

@@ -46,7 +46,7 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
-use millrace_shard::notify::{Notify, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::partition_name;
 use millrace_shard::planted::{Planted, is_planted};
 use millrace_shard::shard::Shard;

@@ -27,7 +27,7 @@ use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::metrics::{Counter, Gauge};
-use millrace_shard::notify::Signal;
+use millrace_shard::notice::Signal;
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{

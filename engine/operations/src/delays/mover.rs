@@ -15,7 +15,7 @@ use millrace_net::TimeSlice;
 use millrace_replication::Rejection;
 use millrace_runtime::{blocking, sleep};
 use millrace_shard::metrics::{Counter, ShardMetrics};
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_shard::{clock, join};

@@ -24,7 +24,7 @@ use millrace_shard::budget::{MemoryBudget, Permit};
 use millrace_shard::clock;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::metrics::Counter;
-use millrace_shard::notify::Signal;
+use millrace_shard::notice::Signal;
 use millrace_shard::partition::{BatchInput, Partition, ProducedBatch, partition_name};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{BlockedClients, UnavailablePartition};

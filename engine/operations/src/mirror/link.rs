@@ -16,7 +16,7 @@ use millrace_model::{ErrorCode, Offset, ShardId, Timestamp};
 use millrace_replication::Rejection;
 use millrace_runtime::{now, sleep};
 use millrace_shard::clock;
-use millrace_shard::notify::{Notify, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::shard::Shard;
 
 use super::client::{EARLIEST, LATEST, connect, offsets_of, offsets_request};

@@ -9,7 +9,7 @@ use millrace_mirror::{FetchPosition, SourcePartition};
 use millrace_model::{Offset, TopicId};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
-use millrace_shard::notify::Signal;
+use millrace_shard::notice::Signal;
 use millrace_shard::shard::Shard;
 
 use super::client::{SourceClient, SourceMetadata};

@@ -16,7 +16,7 @@ use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::budget::MemoryBudget;
 use millrace_shard::clock;
-use millrace_shard::notify::{Notify, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 

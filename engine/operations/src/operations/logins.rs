@@ -29,7 +29,7 @@ use millrace_security::token::TokenVerifier;
 use millrace_security::{Now, Principal, Secret};
 use millrace_shard::budget::{BudgetError, MemoryBudget};
 use millrace_shard::clock;
-use millrace_shard::notify::{Notified, Notify};
+use millrace_shard::notice::{Notified, Notify};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::access::jaas_users_of;
 use millrace_shard::shard::services::Service;

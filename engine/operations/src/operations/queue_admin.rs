@@ -8,7 +8,7 @@ use millrace_model::{ErrorCode, Offset};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{NamedKind, NamedOwner, Operation};
 use millrace_security::rules::Resource;
-use millrace_shard::rejection::wire_error;
+use millrace_shard::refusal::wire_error;
 use millrace_shard::shard::Shard;
 use millrace_wire::{OffsetRange, QueueCounts, QueuePartition};
 

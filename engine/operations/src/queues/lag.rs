@@ -13,7 +13,7 @@ use millrace_net::TimeSlice;
 use millrace_queues::HoleCounts;
 use millrace_runtime::sleep;
 use millrace_shard::budget::MemoryBudget;
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 

@@ -43,7 +43,7 @@ use millrace_replication::cluster::Changed;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::metrics::Gauge;
-use millrace_shard::notify::{Notify, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{

@@ -18,7 +18,7 @@ use millrace_replication::Rejection;
 use millrace_runtime::Sleep;
 use millrace_shard::clock;
 use millrace_shard::metrics::Counter;
-use millrace_shard::notify::{Notify, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::{Partition, Watcher};
 use millrace_shard::shard::Shard;
 

@@ -16,7 +16,7 @@ use millrace_queues::{LogView, ShareState, WriteId, WriteLimits};
 use millrace_replication::Rejection;
 use millrace_shard::clock;
 use millrace_shard::metrics::Counter;
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 

@@ -17,7 +17,7 @@ use millrace_operations::operations::wait_until_secured;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_shard::metrics::{Counter, Gauge};
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 
 use super::connection::{Connection, Handoff, MovingConnection};

@@ -9,7 +9,7 @@ use millrace_config::config::Config;
 use millrace_latency::ClientEntry;
 use millrace_replication::cluster::Changed;
 use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
-use millrace_shard::rejected_sequences::RejectedSequences;
+use millrace_shard::refused_sequences::RejectedSequences;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::exchange::Exchange;
 use millrace_shard::shard::services::{ListedConnection, Service, ServiceFuture};

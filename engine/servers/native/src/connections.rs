@@ -16,7 +16,7 @@ use millrace_net::transport::Connection;
 use millrace_replication::cluster::Changed;
 use millrace_shard::clock;
 use millrace_shard::metrics::{Counter, ShardMetrics};
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{ListedConnection, Service, ServiceFuture};
 use millrace_wire::{GroupHeartbeat, GroupRequest, Request};

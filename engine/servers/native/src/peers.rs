@@ -11,7 +11,7 @@ use millrace_operations::inter_broker_apis;
 use millrace_operations::operations::Caller;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::FoundingClaim;
-use millrace_shard::rejection::wire_error;
+use millrace_shard::refusal::wire_error;
 use millrace_shard::shard::Shard;
 use millrace_wire::{
     ChunkQueue, InterBrokerRequest, QuorumOpen, QuorumReader, Response, StreamKind,

@@ -32,7 +32,7 @@ use millrace_shard::clock;
 use millrace_shard::lane::{Lane, LaneSlot, Outcome};
 use millrace_shard::lockstep::Lockstep;
 use millrace_shard::metrics::{Counter, Gauge, ShardMetrics, SlowBatch};
-use millrace_shard::notify::Signal;
+use millrace_shard::notice::Signal;
 use millrace_shard::partition::{
     BatchInput, Partition, ProducedBatch, ValidationSampler, nanos, split_check_result,
     stamp_of_frame,

@@ -23,8 +23,8 @@ use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
 use millrace_shard::budget::{MemoryBudget, Permit};
-use millrace_shard::notify::Notify;
-use millrace_shard::rejection::wire_error;
+use millrace_shard::notice::Notify;
+use millrace_shard::refusal::wire_error;
 use millrace_shard::shard::Shard;
 use millrace_wire::{
     AcknowledgeType, AcquiredRecords, ChunkQueue, MAX_QUEUE_ENTRIES, OffsetRange, QueueCommand,

@@ -13,7 +13,7 @@ use millrace_net::transport::{Connection, RecvStream, SendStream};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::budget::MemoryBudget;
-use millrace_shard::rejection::wire_error;
+use millrace_shard::refusal::wire_error;
 use millrace_shard::shard::Shard;
 use millrace_shard::stall::{HeldMemory, Watch};
 use millrace_wire::{

@@ -20,7 +20,7 @@ use millrace_model::TopicId;
 use millrace_net::TimeSlice;
 
 use super::series::Series;
-use crate::notify::Notify;
+use crate::notice::Notify;
 
 /// Maximum number of watched topics. Each costs up to 535 KiB per shard and one comparison per
 /// batch.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use millrace_runtime::{Class, spawn};
 
-use crate::notify::Signal;
+use crate::notice::Signal;
 
 /// Batches the leadership checks of one partition.
 #[derive(Default)]

@@ -9,7 +9,7 @@ use millrace_net::TimeSlice;
 use slab::Slab;
 
 use super::Partition;
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::tasks;
 
 /// The changed partitions of a shard, each listed at most once.

@@ -66,7 +66,7 @@ use crate::budget::Permit;
 use crate::clock;
 use crate::lane::{LaneSlot, Settle};
 use crate::metrics::Stage;
-use crate::notify::Signal;
+use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
 use crate::planted::{Planted, is_planted};
 use crate::trace::{Reception, Trace};

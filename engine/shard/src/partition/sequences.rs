@@ -1,5 +1,5 @@
 //! Handles an idempotent producer's batches that follow a rejected one; see
-//! [`crate::rejected_sequences`].
+//! [`crate::refused_sequences`].
 
 use bytes::Bytes;
 use millrace_model::{BatchHeader, ErrorCode, FRAME_HEADER_LEN, ProducerStamp};

@@ -10,7 +10,7 @@ use millrace_replication::Rejection;
 
 use super::{BatchInput, Partition};
 use crate::clock;
-use crate::notify::Notify;
+use crate::notice::Notify;
 
 /// Where the records of a tiered partition are.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use millrace_runtime::sleep;
 use quinn::{ConnectionError, VarInt};
 
 use super::{PeerError, Peers};
-use crate::notify::Notify;
+use crate::notice::Notify;
 
 /// Backoff after the first failed attempt. It doubles with each consecutive failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use millrace_replication::quorum;
 use millrace_wire::put_quorum_message;
 
-use crate::notify::Notify;
+use crate::notice::Notify;
 
 /// Maximum number of queued messages: a follower's full pipeline plus some heartbeats and
 /// responses.

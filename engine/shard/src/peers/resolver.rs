@@ -18,7 +18,7 @@ use futures_lite::future::or;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, detached, elapsed, now, sleep, spawn};
 
-use crate::notify::Notify;
+use crate::notice::Notify;
 
 /// Maximum number of addresses used per name.
 const MAX_ADDRESSES: usize = 8;

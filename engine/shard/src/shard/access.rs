@@ -19,7 +19,7 @@ use millrace_security::rules::{Policy, Rules};
 use millrace_security::sasl::JaasUsers;
 
 use super::Shard;
-use crate::notify::{Notified, Notify};
+use crate::notice::{Notified, Notify};
 
 /// A shard's cached login requirement and ACLs.
 pub struct Access {

@@ -25,7 +25,7 @@ use super::Shard;
 use super::partitions::Partitions;
 use crate::budget::MemoryBudget;
 use crate::metrics::Counter;
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::partition::{Directory, Partition};
 use crate::{clock, tasks};
 

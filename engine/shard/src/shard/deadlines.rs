@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use millrace_model::{LogId, Timestamp};
 
-use crate::notify::{Notified, Notify};
+use crate::notice::{Notified, Notify};
 
 /// A queue with the next deadline of each log.
 #[derive(Default)]

@@ -23,7 +23,7 @@ use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, VoterSetting
 use millrace_replication::{Override, Rejection};
 
 use super::Shard;
-use crate::notify::{Notified, Notify};
+use crate::notice::{Notified, Notify};
 use crate::partition::replicas::{ReplicationRates, Throttle};
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";

@@ -7,7 +7,7 @@ use millrace_model::{BrokerEpoch, ErrorCode};
 use millrace_replication::Rejection;
 
 use super::presence::Presence;
-use crate::notify::{Signal, SignalWaiter};
+use crate::notice::{Signal, SignalWaiter};
 
 /// This broker's registration and health, and the brokers that have recently failed.
 pub(super) struct Membership {

@@ -22,7 +22,7 @@ use millrace_runtime::sleep;
 
 use super::dynamic;
 use super::tiering::leader_recovery::check_recovered;
-use crate::notify::Notify;
+use crate::notice::Notify;
 
 /// How long producers wait for a leadership handover to this broker. A handover takes about 50 ms.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);

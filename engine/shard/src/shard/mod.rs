@@ -70,7 +70,7 @@ use millrace_replication::Rejection;
 use crate::audit::Audit;
 use crate::budget::MemoryBudget;
 use crate::metrics::ShardMetrics;
-use crate::notify::SignalWaiter;
+use crate::notice::SignalWaiter;
 use crate::pages::lent::Lender;
 use crate::partition::replicas::{ReplicaContext, Throttle};
 use crate::peers::Peers;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use millrace_model::{ErrorCode, LogId};
 use millrace_replication::Rejection;
 
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::partition::Partition;
 
 /// How long the error of a failed opening is cached before the next request retries. Opening may

@@ -18,7 +18,7 @@ use millrace_model::BrokerId;
 use millrace_replication::cluster::{BrokerState, Changed, Cluster};
 use millrace_runtime::sleep;
 
-use crate::notify::Notify;
+use crate::notice::Notify;
 
 /// The minimum delay of every response. A client and this broker notice a failure at the same
 /// moment, and the client's request may be read first.

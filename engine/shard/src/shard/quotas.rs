@@ -16,7 +16,7 @@ use millrace_replication::cluster::{Changed, Cluster};
 use millrace_security::quota::{Account, Allowance, Limit, Quota, QuotaScope, Quotas};
 
 use super::Shard;
-use crate::notify::{Notified, Notify};
+use crate::notice::{Notified, Notify};
 
 /// The number of accounts at which unused ones are first swept.
 const INITIAL_SWEEP_THRESHOLD: usize = 1_000;

@@ -10,7 +10,7 @@ use millrace_runtime::across;
 use super::Shard;
 use super::mesh::{Message, reply};
 use crate::clock;
-use crate::notify::{Notified, Notify};
+use crate::notice::{Notified, Notify};
 
 /// The maximum total offset of the clock: a hundred years.
 const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);

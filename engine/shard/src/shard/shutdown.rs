@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_runtime::sleep;
 
-use crate::notify::{Notify, Signal, SignalWaiter};
+use crate::notice::{Notify, Signal, SignalWaiter};
 
 /// The shutdown phase of a shard, and the sessions that draining waits for.
 #[derive(Default)]

@@ -22,7 +22,7 @@ use millrace_runtime::collections::HashMap;
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_shard::join::JoinAll;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
-use millrace_shard::notify::Signal;
+use millrace_shard::notice::Signal;
 use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
 use millrace_shard::planted::{Planted, is_planted};
 use millrace_shard::shard::{Shard, partition_count};

@@ -13,7 +13,7 @@ use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, ShardId};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 use millrace_shard::peers::unexpected_response;
 use millrace_shard::shard::Shard;
 use millrace_transactions::{Input, Marker};

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 
 /// Counts the requests that arrive on a connection.
 #[derive(Debug, Default)]

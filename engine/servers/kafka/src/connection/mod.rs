@@ -50,7 +50,7 @@ use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot};
 use millrace_shard::lockstep::Lockstep;
 use millrace_shard::metrics::Counter;
-use millrace_shard::notify::{Notify, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::ValidationSampler;
 use millrace_shard::shard::Shard;
 

@@ -17,7 +17,7 @@ use millrace_model::ShardId;
 use millrace_operations::operations::logins::Logins;
 use millrace_runtime::sleep;
 use millrace_security::token::{IssuerSettings, KeyRefresh, KeySet, KeySetSource, TokenVerifier};
-use millrace_shard::notify::Notify;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 
 use crate::KafkaShard;

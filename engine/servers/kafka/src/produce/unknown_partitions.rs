@@ -1,6 +1,6 @@
 //! Tracks batches of idempotent producers that were rejected because this broker did not know the
 //! topic or partition yet, although another broker had reported it to the client. The producer's
-//! next batch carries this record to the log's shard. See [`millrace_shard::rejected_sequences`].
+//! next batch carries this record to the log's shard. See [`millrace_shard::refused_sequences`].
 
 use millrace_kafka::{PartitionProduceData, TopicProduceData};
 use millrace_model::{ErrorCode, ProducerStamp};

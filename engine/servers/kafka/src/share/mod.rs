@@ -21,7 +21,7 @@ use millrace_operations::operations::names::Operation;
 use millrace_operations::operations::queues::{self, Delivery, FetchLimits};
 use millrace_replication::Rejection;
 use millrace_security::rules::Resource;
-use millrace_shard::notify::Signal;
+use millrace_shard::notice::Signal;
 use millrace_shard::shard::Shard;
 
 use crate::context::RequestContext;

@@ -17,7 +17,7 @@ use millrace_replication::Rejection;
 use millrace_replication::partition::Acks;
 use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot, Outcome};
-use millrace_shard::notify::{Notify, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::{Partition, ProducedBatch, ValidationSampler, split_check_result};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::{Duplex, Port};

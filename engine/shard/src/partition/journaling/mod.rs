@@ -26,7 +26,7 @@ use millrace_storage::disk::ShardDisk;
 
 use crate::budget::MemoryBudget;
 use crate::clock;
-use crate::notify::{Notified, Notify};
+use crate::notice::{Notified, Notify};
 use crate::partition::Partition;
 pub use group::{JournalGroup, Journals};
 pub(super) use partition::Member;

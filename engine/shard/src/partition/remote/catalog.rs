@@ -12,7 +12,7 @@ use millrace_tier::{
 };
 
 use super::{RemoteLog, unavailable};
-use crate::notify::Signal;
+use crate::notice::Signal;
 use crate::partition::StoreRepair;
 use crate::tasks;
 

@@ -19,7 +19,7 @@ use millrace_storage::disk::ShardDisk;
 
 use super::{CachedRange, Demand, RemoteLog};
 use crate::budget::MemoryBudget;
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::partition::PartitionLog;
 use crate::tasks;
 

@@ -35,7 +35,7 @@ use millrace_model::{LogId, Offset, Timestamp};
 use millrace_tier::{Bucket, BucketError, TierError};
 
 use super::Partition;
-use crate::notify::Notify;
+use crate::notice::Notify;
 use catalog::Catalog;
 use demand::Demand;
 use memory::Memory;

@@ -30,7 +30,7 @@ use crate::partition::dirty::DirtyList;
 use crate::partition::problems::LogProblems;
 use crate::partition::remote::RemoteReads;
 use crate::partition::{OtherReplicas, Partition};
-use crate::rejected_sequences::RejectedSequences;
+use crate::refused_sequences::RejectedSequences;
 
 /// Maximum unwritten bytes from a shard's catch-up streams, which is what a live write can find
 /// ahead of it at the device. It allows 1 GB/s at a write latency of 4 ms.

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use millrace_model::LogId;
 
-use crate::notify::Notify;
+use crate::notice::Notify;
 
 /// A queue that keeps only the latest message of each partition.
 pub(super) struct LatestMessages<T> {

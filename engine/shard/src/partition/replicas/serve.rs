@@ -22,7 +22,7 @@ use super::sending::FollowerStream;
 use super::stream::{Incoming, Outgoing, StreamEnded};
 use super::translate::{first_record, follower_message};
 use crate::partition::Partition;
-use crate::rejection::wire_error;
+use crate::refusal::wire_error;
 
 /// Maximum number of partitions being opened for one stream. At the limit, the stream is not read
 /// further.

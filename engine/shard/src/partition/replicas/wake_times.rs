@@ -11,7 +11,7 @@ use millrace_model::Timestamp;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
 
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::partition::Partition;
 
 /// The shard's replica timers.

@@ -33,7 +33,7 @@ use millrace_storage::disk::{DiskError, ShardDisk};
 
 use super::Shard;
 use crate::budget::MemoryBudget;
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::partition::{Directory, DirectoryParts};
 use crate::tasks;
 pub use balance::DirectoryPlan;

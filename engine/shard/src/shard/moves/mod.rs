@@ -16,7 +16,7 @@ pub use millrace_storage::MoveProgress;
 
 use super::Shard;
 use crate::budget::MemoryBudget;
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::partition::partition_name;
 use attempt::{Attempt, Interruption};
 use throttle::MoveThrottle;

@@ -22,7 +22,7 @@ use millrace_wire::LogState;
 
 use super::catch_up::{self, Outcome, OwnLog, PeerCandidate};
 use super::requests::{describe, online_shard};
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::partition::{Partition, RESTART_TIMEOUT};
 use crate::planted::{Planted, is_planted};
 use crate::shard::Shard;

@@ -16,7 +16,7 @@ use millrace_wire::ScrubProgress;
 
 use super::differences;
 use crate::metrics::Counter;
-use crate::notify::Notify;
+use crate::notice::Notify;
 use crate::partition::Partition;
 use crate::shard::Shard;
 

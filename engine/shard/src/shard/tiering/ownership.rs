@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::Tiering;
 use super::descriptor::TopicRecord;
 use super::document::{self, Document, StoreError};
-use crate::notify::Notify;
+use crate::notice::Notify;
 
 /// How long a successful check of the owner is reused. Fencing does not depend on it, because
 /// heads and descriptors name their owner too.
