@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead};
 
-/// A shard's thread start and executor alone are deeper than this.
-const MIN_DEPTH: usize = 4;
+/// The Rust frames of a thread's start. An optimized executor adds none during a system call.
+const MIN_DEPTH: usize = 3;
 
 const UNKNOWN: &str = "[unknown]";
 
@@ -139,7 +139,9 @@ mod tests {
                 .warnings()
                 .concat()
         };
-        assert_eq!(warnings(KERNEL, &RUST.repeat(MIN_DEPTH)), "");
+        let system_call = format!("\t4a10 syscall\n{}\t4a10 start_thread\n", RUST.repeat(3));
+        assert_eq!(warnings(KERNEL, &system_call), "");
+        assert!(warnings(KERNEL, &RUST.repeat(2)).contains("frame-pointers"));
         assert!(warnings("", &RUST.repeat(MIN_DEPTH)).contains("root"));
         assert!(warnings(KERNEL, RUST).contains("frame-pointers"));
         assert!(warnings(KERNEL, "\t4a10 [unknown]\n").contains("millrace-symbols"));
