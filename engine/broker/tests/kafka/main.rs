@@ -5,6 +5,7 @@
 
 mod admin;
 mod admission;
+mod audit;
 mod both_protocols;
 mod broker_requests;
 mod certificate_logins;

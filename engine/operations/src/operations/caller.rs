@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 use millrace_controller::QUIC_LISTENER;
-use millrace_model::{BrokerId, Offset, PartitionId};
+use millrace_model::BrokerId;
 use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
 use millrace_shard::audit::{Audit, ChangeKind, Origin, truncate};
@@ -104,25 +104,6 @@ impl Caller<'_> {
         };
         self.audit
             .record_change(self, self.origin(), kind, &subject);
-    }
-
-    /// Records a DeleteRecords request in the audit file only, because Kafka Streams sends one every
-    /// 30 seconds.
-    pub(super) fn audit_record_deletion(
-        &self,
-        topic: &str,
-        partition: PartitionId,
-        before: Option<Offset>,
-    ) {
-        let kind = ChangeKind {
-            message: "record deletion requested",
-            operation: Operation::Delete.name(),
-            resource: "partition",
-        };
-        let end = before.map_or_else(|| "the high watermark".to_owned(), |it| it.to_string());
-        let subject = format!("{topic}-{partition}: request for records before {end}");
-        self.audit
-            .record_routine_change(self.origin(), kind, &subject);
     }
 
     /// Returns the caller's details for the audit file.

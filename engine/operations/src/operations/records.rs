@@ -16,6 +16,7 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_runtime::Sleep;
 use millrace_security::rules::Resource;
+use millrace_shard::audit::ChangeKind;
 use millrace_shard::partition::{Access, Partition, high_watermark_unknown};
 use millrace_shard::planted::{Planted, is_planted};
 use millrace_shard::shard::{Shard, max_batch_len};
@@ -199,10 +200,11 @@ pub async fn delete_before(
     let queries = queries.into_iter().map(|query| {
         let (log, before) = query?;
         shard.metadata().check_writable(log)?;
-        // A deletion that times out may still take effect, so the request is recorded.
-        caller.audit_record_deletion(&shard.metadata().name(log.topic), log.partition, before);
         Ok((log, before))
     });
+    let queries: Queries<_> = queries.collect();
+    // A deletion that times out may still take effect, so the request is recorded.
+    audit_deletions(shard, caller, &queries);
     let delete = |shard: Rc<Shard>, log, before| async move {
         let partition = shard.partition(log).await?;
         let log_start = partition.delete_before(before).await?;
@@ -212,7 +214,38 @@ pub async fn delete_before(
             leader_epoch: epoch_at(&partition, log_start),
         })
     };
-    call_owners_unless_failed(shard, queries.collect(), delete).await
+    call_owners_unless_failed(shard, queries, delete).await
+}
+
+/// Records a DeleteRecords request as a routine change, because Kafka Streams sends one every 30
+/// seconds.
+fn audit_deletions(shard: &Shard, caller: &Caller<'_>, queries: &Queries<Option<Offset>>) {
+    const PARTITIONS_PER_EVENT: usize = 64;
+    let kind = ChangeKind {
+        message: "record deletion requested",
+        operation: Operation::Delete.name(),
+        resource: "partition",
+    };
+    let accepted: Vec<_> = queries.iter().flatten().collect();
+    let topics = accepted.chunk_by(|a, b| a.0.topic == b.0.topic);
+    let events = topics.flat_map(|it| it.chunks(PARTITIONS_PER_EVENT));
+    let descriptions = events.map(|deletions| {
+        let topic = shard.metadata().name(deletions[0].0.topic);
+        let parts = deletions.iter().enumerate().map(|(index, (log, before))| {
+            let end = before.map_or_else(|| "the high watermark".to_owned(), |it| it.to_string());
+            match index {
+                0 => format!(
+                    "{topic}-{}: request for records before {end}",
+                    log.partition
+                ),
+                _ => format!(", in partition {} before {end}", log.partition),
+            }
+        });
+        parts.collect()
+    });
+    caller
+        .audit
+        .record_routine_changes(&caller.origin(), kind, descriptions);
 }
 
 /// Replaces the queries that the caller is not authorized for with errors.

@@ -7,6 +7,7 @@ use millrace_model::{BrokerId, ErrorCode, sort};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
+use millrace_shard::audit::truncate;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
 use millrace_transactions::{ListFilter, ListedTransaction, Request, Response};
@@ -168,10 +169,12 @@ fn audit_markers(caller: &Caller<'_>, markers: &[MarkerToWrite]) {
     for marker in markers {
         let result = if marker.commit { "commit" } else { "abort" };
         for it in &marker.partitions {
-            let (topic, producer) = (it.topic.escape_debug(), marker.producer.id);
-            let subject = format_args!(
-                "{topic}: {result} for producer {producer} in partitions {:?}",
-                it.partitions
+            let (topic, partitions) = (truncate(&it.topic), format!("{:?}", it.partitions));
+            let subject = format!(
+                "{}: {result} for producer {} in partitions {}",
+                topic.escape_debug(),
+                marker.producer.id,
+                truncate(&partitions)
             );
             caller.audit_change(
                 "transaction marker requested",

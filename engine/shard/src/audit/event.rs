@@ -60,6 +60,9 @@ pub struct Event<'a> {
     pub reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub times: Option<u64>,
+    /// Whether the event may use the queue capacity that is reserved for administrative changes.
+    #[serde(skip)]
+    pub(super) has_priority: bool,
 }
 
 /// Returns the value of the `decision` field.
@@ -83,6 +86,7 @@ impl<'a> Event<'a> {
             rule: None,
             reason: None,
             times: None,
+            has_priority: event == Kind::Change,
         }
     }
 

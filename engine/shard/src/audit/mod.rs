@@ -173,14 +173,22 @@ impl Audit {
         self.audit_file.record_change(origin, kind, what);
     }
 
-    /// Records a change in the audit file, but not in the log or among the recent changes.
-    pub fn record_routine_change(
+    /// Records changes in the audit file, but not in the log or among the recent changes. A slow
+    /// file drops them before other changes.
+    pub fn record_routine_changes(
         &self,
-        origin: Origin<'_>,
+        origin: &Origin<'_>,
         kind: ChangeKind,
-        description: &dyn fmt::Display,
+        descriptions: impl Iterator<Item = String>,
     ) {
-        self.audit_file.write_change(origin, kind, description);
+        if self.audit_file.is_enabled() {
+            for description in descriptions {
+                self.audit_file.record(&Event {
+                    has_priority: false,
+                    ..change_event(origin.clone(), kind, description)
+                });
+            }
+        }
     }
 
     fn count_rejection(&self, key: String) -> Option<u64> {
@@ -197,21 +205,20 @@ impl AuditFile {
         kind: ChangeKind,
         description: &dyn fmt::Display,
     ) {
+        let description = description.to_string();
         self.recent
-            .record(clock::timestamp(), &origin, kind, &description.to_string());
-        self.write_change(origin, kind, description);
+            .record(clock::timestamp(), &origin, kind, &description);
+        self.record(&change_event(origin, kind, description));
     }
+}
 
-    fn write_change(&self, origin: Origin<'_>, kind: ChangeKind, description: &dyn fmt::Display) {
-        if self.is_enabled() {
-            self.record(&Event {
-                operation: Some(kind.operation),
-                resource: Some(kind.resource),
-                name: Some(description.to_string().into()),
-                decision: Some(decision(true)),
-                ..Event::new(Kind::Change, origin)
-            });
-        }
+fn change_event(origin: Origin<'_>, kind: ChangeKind, description: String) -> Event<'_> {
+    Event {
+        operation: Some(kind.operation),
+        resource: Some(kind.resource),
+        name: Some(description.into()),
+        decision: Some(decision(true)),
+        ..Event::new(Kind::Change, origin)
     }
 }
 

@@ -135,7 +135,7 @@ impl AuditFile {
             return;
         };
         let is_change = event.event == Kind::Change;
-        let has_room = is_change || commands.len() < MAX_QUEUED - RESERVED_FOR_CHANGES;
+        let has_room = event.has_priority || commands.len() < MAX_QUEUED - RESERVED_FOR_CHANGES;
         let line = event.line(clock::timestamp(), self.broker);
         if !has_room
             || commands
@@ -373,8 +373,15 @@ mod tests {
         }
         let lost = audit_file.lost().unwrap();
         assert!(lost >= MAX_QUEUED as u64, "{lost}");
-        // Change events have reserved queue capacity.
+        // Change events have reserved queue capacity, which routine ones cannot use.
+        for _ in 0..MAX_QUEUED {
+            audit_file.record(&Event {
+                has_priority: false,
+                ..change("routine")
+            });
+        }
+        let lost = audit_file.lost();
         audit_file.record(&change("a"));
-        assert_eq!(audit_file.lost(), Some(lost));
+        assert_eq!(audit_file.lost(), lost);
     }
 }
