@@ -25,9 +25,7 @@ impl Leader {
                 .check_sender(from, session, epoch)
                 .and_then(|()| self.progress(now, from, session, end)),
             FollowerMessage::Unsubscribe { .. } => {
-                if let Some(member) = self.members.get_mut(&from) {
-                    member.record_unsubscription(session, now);
-                }
+                self.stop(now, from, session);
                 Ok(())
             }
         };
