@@ -215,7 +215,7 @@ fn bad_requests_are_rejected() {
             "{request:?}: {response}"
         );
     }
-    let long_header = format!("GET / HTTP/1.1\r\nx: {}\r\n\r\n", "y".repeat(20_000));
+    let long_header = format!("GET / HTTP/1.1\r\nx: {}\r\n\r\n", "y".repeat(80_000));
     let response = server.call(&long_header);
     assert!(
         response.is_empty() || response.starts_with("HTTP/1.1 431 "),

@@ -163,6 +163,17 @@ export const withBroker = [
     },
   },
   {
+    name: 'following reports omitted partitions and ends with the topic',
+    async test({ page, base, broker }) {
+      await broker.shell('millctl topic create wide --partitions 66')
+      await page.goto(`${base}topics/wide`)
+      await page.getByRole('button', { name: 'Follow' }).click()
+      await says(page, '2 partitions: too many partitions')
+      await broker.shell('millctl topic delete wide')
+      await page.getByRole('button', { name: 'Stop following' }).waitFor({ state: 'detached' })
+    },
+  },
+  {
     name: 'a group, its lag, its offsets reset',
     async test({ page, base, broker }) {
       await broker.shell('millctl consume orders --group audit --count 100')

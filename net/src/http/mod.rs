@@ -72,12 +72,12 @@ pub struct HttpLimits {
 }
 
 impl Default for HttpLimits {
-    /// Sized for a few scrapers, probes and browsers. hyper's minimum buffer is 8 KiB.
+    /// Sized for a few scrapers, probes and browsers. A head holds a cursor of 512 partitions.
     fn default() -> Self {
         Self {
             connections: 64,
             is_probe: |_| false,
-            head_bytes: 8 << 10,
+            head_bytes: 32 << 10,
             headers: 64,
             mutable_paths: &[],
             body_bytes: 64 << 10,

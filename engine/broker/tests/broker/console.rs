@@ -364,6 +364,10 @@ async fn cursors_return_each_record_once_and_in_order() {
                 let Some(position) = &next else { break };
                 let page = get(&rig, &format!("topics/{topic}/records?limit=10&{position}"));
                 let records = page["records"].as_array().unwrap().iter();
+                // A later page reads only the partitions whose records it returns.
+                let scanned = page["looked_at"]["records"].as_u64().unwrap();
+                let is_bounded = seen.is_empty() || scanned <= 2 * records.len() as u64;
+                assert!(is_bounded, "{topic}, {position}: {scanned}");
                 seen.extend(records.map(|it| it["timestamp"].as_i64().unwrap()));
                 next = page["next"].as_str().map(|it| format!("cursor={it}"));
             }
@@ -573,13 +577,16 @@ async fn a_failed_partition_does_not_stop_following() {
         .unwrap();
     let request = "GET /api/v1/topics/orders/follow HTTP/1.1\r\nhost: localhost\r\nlast-event-id: f0:0,1:99\r\n\r\n";
     stream.write_all(request.as_bytes()).unwrap();
-    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
-    let before = Vec::from_iter(lines.by_ref().take_while(|it| it != "event: progress"));
-    for event in ["event: hit", "event: error"] {
-        assert!(before.iter().any(|it| it == event), "{before:?}");
+    let lines = BufReader::new(stream).lines().map(Result::unwrap);
+    // `*` means that the failed partition continues at its end.
+    let mut expected = vec!["event: hit", "event: error", "\"missing\":", ",*"];
+    for line in lines.take(500) {
+        expected.retain(|it| !line.contains(it));
+        if expected.is_empty() {
+            return;
+        }
     }
-    // The failed partition continues at its end.
-    assert!(lines.next().unwrap().ends_with(",*"));
+    panic!("{expected:?} did not appear");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

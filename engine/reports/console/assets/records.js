@@ -262,6 +262,7 @@ export async function records(page, about, frame) {
     }
     const tell = () => render(says,
       h('p', { role: 'status' }, 'Following. ', rate && rate.records > rate.shown ? `${query.q ? 'Found' : 'Showing'} ${whole(rate.shown)} of ${whole(rate.records)} records.` : rows.length === 0 ? 'Nothing new yet.' : ''),
+      rate && missing(rate),
       (mine.hold || mine.hovered) && waiting.length > 0 && h('button.small', { onclick: take }, `${whole(waiting.length)} new`))
     tell()
     const timer = setInterval(() => {
@@ -285,12 +286,20 @@ export async function records(page, about, frame) {
     try {
       while (!signal.aborted) {
         stream = new AbortController()
+        let failure = null
         try {
           await listen(at(topicPath(about.name, 'follow'), { q: query.q, partition: query.partition }), {
             hit: record => waiting.push(record),
-            progress: progress => { rate = progress; tell() },
-            error: error => { throw new Refusal(0, error.error ?? error) },
+            // A partition's error is followed by progress that lists it. Any other error is final.
+            progress: progress => {
+              if (failure && !progress.missing) throw failure
+              failure = null
+              rate = progress
+              tell()
+            },
+            error: error => { failure = new Refusal(0, error.error ?? error) },
           }, AbortSignal.any([signal, stream.signal]), reached)
+          if (failure) throw failure
         } catch (error) {
           if (signal.aborted || !(stream.signal.aborted || error.again)) throw error
           if (!stream.signal.aborted) render(says, h('p', { role: 'status' }, `${error.message} Trying again.`))

@@ -593,11 +593,13 @@ pub struct Progress {
 }
 
 /// The `progress` message while following a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[allow(missing_docs, reason = "docs/api.md describes the fields")]
 pub struct FollowProgress {
     pub records: u64,
     pub shown: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<Missing>,
 }
 
 /// The last message of a search: `end`.

@@ -178,9 +178,28 @@ fn an_unresponsive_broker_is_reported_and_does_not_block_responses() {
         (&json!(3), &json!(2))
     );
     assert_eq!(get(&cluster, 1, "topics")["topics"][0]["name"], "orders");
+    let mut events = cluster.event_lines(1, "topics/orders/follow").take(300);
+    assert!(events.any(|line| line.contains("\"missing\":")));
     cluster.signal(3, "-CONT");
     eventually("the broker is available again", || {
         let records = get(&cluster, 1, "topics/orders/records");
         records["missing"].is_null()
     });
+    // The stream covers the partitions that were unavailable, and ends with the topic.
+    for partition in 0..PARTITIONS {
+        let value = format!("new {partition}");
+        let record = json!({"partition": partition, "value": value});
+        eventually("a record is written", || {
+            cluster.api(1, "POST topics/orders/records", &record).0 == 200
+        });
+        assert!(events.any(|line| line.contains(&value)), "{value}");
+    }
+    change(
+        &cluster,
+        1,
+        "DELETE topics/orders",
+        &json!({"id": get(&cluster, 1, "topics/orders")["id"], "name": "orders"}),
+    );
+    let last = events.filter(|line| line.starts_with("event:")).last();
+    assert_eq!(last.unwrap(), "event: error");
 }

@@ -307,6 +307,22 @@ impl Cluster {
         values.iter().sum()
     }
 
+    /// Returns the lines of a stream of server-sent events.
+    pub(crate) fn event_lines(
+        &self,
+        broker: usize,
+        path: &str,
+    ) -> impl Iterator<Item = String> + use<> {
+        let mut stream = TcpStream::connect(self.broker(broker).http).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        write!(
+            stream,
+            "GET /api/v1/{path} HTTP/1.0\r\nhost: localhost\r\n\r\n"
+        )
+        .unwrap();
+        BufReader::new(stream).lines().map(Result::unwrap)
+    }
+
     /// Sends a console API request such as `GET topics`, and returns the status and body.
     pub(crate) fn api(&self, broker: usize, request: &str, body: &Value) -> (u16, Value) {
         let mut stream = TcpStream::connect(self.broker(broker).http).unwrap();

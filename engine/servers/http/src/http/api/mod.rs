@@ -14,7 +14,7 @@
 //! | `topics` | topics, their settings and partitions |
 //! | `records` | record listings and single records |
 //! | `download` | the raw value of a record |
-//! | `search` | streams of search results and of new records |
+//! | `search`, `follow` | streams of search results and of new records |
 //! | `timeline` | record counts over time |
 //! | `groups` | consumer groups and their lag |
 //! | `queues` | share groups, dead letters and delayed records |
@@ -34,6 +34,7 @@ mod cluster_problems;
 mod connectors;
 mod doctor;
 mod download;
+mod follow;
 mod groups;
 mod guards;
 mod latency;
@@ -181,7 +182,7 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::Value => download::value(request, topic, partition, offset).await,
         Endpoint::Timeline => timeline::respond(request, topic).await,
         Endpoint::Search => search::search(request, topic).await,
-        Endpoint::Follow => search::follow(request, topic).await,
+        Endpoint::Follow => follow::follow(request, topic).await,
         Endpoint::Groups => groups::list(request).await,
         Endpoint::Group => groups::describe(request).await,
         Endpoint::DeleteGroup => changes::delete_group(request).await,

@@ -34,12 +34,11 @@ const MAX_OPENED: usize = 512;
 /// Minimum number of records read from a partition at a time, unless the request's limit is lower.
 const MIN_READ_AHEAD: usize = 8;
 
-/// Maximum log bytes read per request. The first read of each partition and the last batch may
-/// exceed it.
+/// Maximum log bytes read per request. The last batch may exceed it, and so may the reads that
+/// find the first timestamp of each partition in a forward merge.
 const MAX_READ: u64 = 16 << 20;
 
-/// Time after which a request reads only what it needs to advance.
-/// Decoding can be slower than reading.
+/// Time after which a request starts no further read. Decoding can be slower than reading.
 const MAX_TIME: Duration = Duration::from_secs(30);
 
 /// Approximate maximum response size in bytes. The last record may exceed it.
@@ -51,6 +50,9 @@ const MAX_CONCURRENCY: usize = 32;
 /// The prefix of a forward cursor.
 const FORWARD: char = 'f';
 
+/// The next timestamp of a partition in which a forward merge has found no record. It sorts first.
+const UNKNOWN_TIMESTAMP: i64 = i64::MIN;
+
 /// The read state of one partition.
 pub(super) struct PartitionCursor {
     pub(super) log: LogId,
@@ -61,7 +63,7 @@ pub(super) struct PartitionCursor {
     is_started: bool,
     /// Whether a search reads this partition before the others.
     pub(super) has_priority: bool,
-    /// The approximate timestamp of the next record when reading backward.
+    /// The approximate timestamp of the next record.
     pub(super) next_timestamp: i64,
     /// The fraction of the partition read so far, from 0 to 1.
     pub(super) fraction_read: f64,
@@ -69,18 +71,28 @@ pub(super) struct PartitionCursor {
 
 /// The start positions and direction of a read.
 pub(super) struct ReadPlan {
-    direction: Direction,
+    pub(super) direction: Direction,
     /// Start positions by partition. Partitions not listed start at `others`.
-    start_positions: Vec<(u32, StartPosition)>,
-    others: Option<StartPosition>,
+    start_positions: BTreeMap<u32, StartPosition>,
+    /// The next timestamps that the previous page found, which order partitions without a read.
+    timestamps: BTreeMap<u32, i64>,
+    pub(super) others: Option<StartPosition>,
 }
 
 impl ReadPlan {
+    pub(super) fn start_position(&self, partition: u32) -> Option<StartPosition> {
+        self.start_positions
+            .get(&partition)
+            .copied()
+            .or(self.others)
+    }
+
     /// Starts all partitions from the same position.
     pub(super) const fn all_partitions(direction: Direction, from: StartPosition) -> Self {
         Self {
             direction,
-            start_positions: Vec::new(),
+            start_positions: BTreeMap::new(),
+            timestamps: BTreeMap::new(),
             others: Some(from),
         }
     }
@@ -105,21 +117,14 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
     let query = query(request)?;
     let limit = request.limit()?;
     let _permit = request.console.read_permit().await?;
-    let (mut cursors, ends, missing) =
-        open_cursors(request, &topic, &mut plan, partition_filter, &query).await?;
+    let opened = open_cursors(request, &topic, &mut plan, partition_filter, &query).await?;
+    let (missing, mut cursors, ends) = (opened.omitted.missing(), opened.cursors, opened.ends);
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let (mut records, mut scanned) = (Vec::new(), ScanTotals::default());
     let (mut cost, mut undecoded) = (0, Undecoded::default());
     let started_at = millrace_runtime::now();
     while records.len() < limit && cost < MAX_RESPONSE_LEN {
-        // A partition with nothing buffered may hold the next record, so read it first.
-        let unread = (0..cursors.len())
-            .filter(|at| match plan.direction {
-                Direction::Forward => cursors[*at].records.is_empty() && !cursors[*at].is_end,
-                Direction::Back => false,
-            })
-            .min_by_key(|at| cursors[*at].is_started);
-        let Some(at) = unread.or_else(|| next_in_time_order(&cursors, plan.direction)) else {
+        let Some(at) = next_in_time_order(&cursors, plan.direction) else {
             break;
         };
         if let Some(record) = cursors[at].records.pop_front() {
@@ -128,13 +133,12 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
             records.push(record);
             continue;
         }
-        let remaining_bytes = match millrace_runtime::elapsed(started_at) < MAX_TIME {
-            true => MAX_READ.saturating_sub(scanned.bytes),
-            false => 0,
-        };
-        // Buffered records are discarded, so a request that ended earlier might never advance.
-        let has_advanced = cursors[at].is_started || !records.is_empty();
-        if remaining_bytes == 0 && has_advanced {
+        let remaining_bytes = MAX_READ.saturating_sub(scanned.bytes);
+        // The first page would be empty without a read of each partition.
+        let is_required = !cursors[at].is_started && cursors[at].timestamp() == UNKNOWN_TIMESTAMP;
+        if (remaining_bytes == 0 && !is_required)
+            || millrace_runtime::elapsed(started_at) >= MAX_TIME
+        {
             break;
         }
         let requested = RecordRange {
@@ -146,14 +150,19 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
             bytes: remaining_bytes.clamp(1, MAX_READ / cursors.len() as u64),
             shown: LISTED_BYTES,
         };
-        let page = cluster_queries
+        let mut page = cluster_queries
             .read(&caller, cursors[at].log, requested)
             .await?;
         scanned.records += page.looked_at.records;
         scanned.bytes += page.looked_at.bytes;
         undecoded.add(&page.undecoded);
+        // A skipped record with a late timestamp must not postpone the matches that follow it.
+        page.reached = page.reached.filter(|_| plan.direction == Direction::Back);
         cursors[at].add_page(page);
     }
+    let started = cursors.iter().filter(|it| it.is_started);
+    plan.timestamps
+        .extend(started.map(|it| (it.log.partition.0, it.timestamp())));
     Ok(json(&Records {
         records,
         next: cursor(&cursors, &plan, plan.direction),
@@ -177,6 +186,26 @@ pub(super) fn unstable_offsets(ends: &[ReadableRange]) -> u64 {
 }
 
 impl PartitionCursor {
+    pub(super) const fn new(log: LogId, from: StartPosition, next_timestamp: i64) -> Self {
+        Self {
+            log,
+            from,
+            records: VecDeque::new(),
+            is_end: false,
+            is_started: false,
+            has_priority: false,
+            next_timestamp,
+            fraction_read: 0.0,
+        }
+    }
+
+    /// Returns the timestamp of the next record, which is approximate unless it is buffered.
+    fn timestamp(&self) -> i64 {
+        self.records
+            .front()
+            .map_or(self.next_timestamp, |it| it.timestamp)
+    }
+
     pub(super) fn add_page(&mut self, page: RecordPage) {
         self.from = StartPosition::At(page.next);
         self.is_end = page.is_end;
@@ -194,14 +223,13 @@ impl PartitionCursor {
         };
     }
 
-    /// Returns the offset from which to resume after the records returned so far.
-    fn resume_offset(&self, direction: Direction) -> Option<Offset> {
+    /// Returns the position from which to resume after the records returned so far.
+    fn resume_position(&self, direction: Direction) -> StartPosition {
         let next = self.records.front().map(|next| Offset(next.offset.0));
-        match (next, direction, self.from) {
-            (Some(next), Direction::Forward, _) => Some(next),
-            (Some(next), Direction::Back, _) => Some(next.plus(1)),
-            (None, _, StartPosition::At(offset)) => Some(offset),
-            _ => None,
+        match (next, direction) {
+            (Some(next), Direction::Forward) => StartPosition::At(next),
+            (Some(next), Direction::Back) => StartPosition::At(next.plus(1)),
+            (None, _) => self.from,
         }
     }
 }
@@ -210,28 +238,55 @@ impl PartitionCursor {
 fn next_in_time_order(cursors: &[PartitionCursor], direction: Direction) -> Option<usize> {
     let waiting = cursors.iter().enumerate();
     let waiting = waiting.filter(|(_, cursor)| !cursor.records.is_empty() || !cursor.is_end);
-    let time = |cursor: &PartitionCursor| {
-        cursor
-            .records
-            .front()
-            .map_or(cursor.next_timestamp, |it| it.timestamp)
-    };
     let found = match direction {
-        Direction::Forward => waiting.min_by_key(|(_, cursor)| time(cursor)),
-        Direction::Back => waiting.max_by_key(|(_, cursor)| time(cursor)),
+        Direction::Forward => waiting.min_by_key(|(_, cursor)| cursor.timestamp()),
+        Direction::Back => waiting.max_by_key(|(_, cursor)| cursor.timestamp()),
     };
     found.map(|(at, _)| at)
 }
 
-/// Returns the partitions to read, their start and end offsets, and the partitions that are left
-/// out or unavailable. Lists the latter in `plan`, so that cursors keep their positions.
+/// The partitions that a request selects.
+pub(super) struct OpenPartitions {
+    pub(super) cursors: Vec<PartitionCursor>,
+    pub(super) ends: Vec<ReadableRange>,
+    pub(super) omitted: Omitted,
+}
+
+/// The selected partitions that are not being read.
+pub(super) struct Omitted {
+    /// The leader and the error of each unavailable partition.
+    pub(super) unavailable: BTreeMap<u32, (Option<BrokerId>, String)>,
+    over_limit: usize,
+}
+
+impl Omitted {
+    pub(super) fn missing(&self) -> Vec<Missing> {
+        let mut counts = BTreeMap::new();
+        for (broker, reason) in self.unavailable.values() {
+            *counts.entry((*broker, reason.as_str())).or_default() += 1;
+        }
+        let reason = "too many partitions to read at once; select one with partition=";
+        let over_limit = (self.over_limit > 0).then_some(((None, reason), self.over_limit));
+        let counts = counts.into_iter().chain(over_limit);
+        let missing = counts.map(|((broker, reason), partitions)| Missing {
+            broker: broker.map(|broker| broker.0),
+            address: None,
+            partitions: u32::try_from(partitions).ok(),
+            why: reason.to_owned(),
+        });
+        missing.collect()
+    }
+}
+
+/// Opens the selected partitions. Lists unavailable ones in `plan`, so that cursors keep their
+/// positions.
 pub(super) async fn open_cursors(
     request: &Request<'_>,
     topic: &ClusterTopic,
     plan: &mut ReadPlan,
     partition_filter: Option<u32>,
     query: &Query,
-) -> Result<(Vec<PartitionCursor>, Vec<ReadableRange>, Vec<Missing>), Problem> {
+) -> Result<OpenPartitions, Problem> {
     if let Some(partition_filter) = partition_filter
         && partition_filter as usize >= topic.partitions.len()
     {
@@ -239,36 +294,35 @@ pub(super) async fn open_cursors(
         let code = ErrorCode::UnknownTopicOrPartition;
         return Err(Problem::new(StatusCode::NOT_FOUND, code, message));
     }
-    let start_position = |log: &LogId| {
-        let mut start_positions = plan.start_positions.iter();
-        let start_position = start_positions.find(|(partition, _)| *partition == log.partition.0);
-        start_position
-            .map(|(_, position)| *position)
-            .or(plan.others)
-    };
     let is_selected = |log: &LogId| {
         partition_filter.is_none_or(|partition_filter| partition_filter == log.partition.0)
             && query.may_match_in(log.partition.0)
-            && start_position(log).is_some()
+            && plan.start_position(log.partition.0).is_some()
     };
     let requested: Vec<_> = topic.logs().filter(|(log, _)| is_selected(log)).collect();
-    let mut remaining = requested.len().saturating_sub(MAX_OPENED);
+    let limit = match plan.direction {
+        Direction::Forward => MAX_MERGED_PARTITIONS,
+        Direction::Back => MAX_OPENED,
+    };
+    let over_limit = requested.len().saturating_sub(limit);
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let calls = requested.iter().take(MAX_OPENED).map(|(log, partition)| {
         let (leader, caller) = (partition.leader.or(partition.last_leader), &caller);
         async move { (*log, leader, cluster_queries.ends(caller, *log).await) }
     });
-    let (mut cursors, mut ends, mut unavailable) = (Vec::new(), Vec::new(), Vec::new());
-    let mut failed_brokers: BTreeMap<(Option<BrokerId>, String), u32> = BTreeMap::new();
+    let (mut cursors, mut ends, mut unavailable) = (Vec::new(), Vec::new(), BTreeMap::new());
     for (log, leader, offsets) in join::all(calls, MAX_CONCURRENCY).await {
-        let from = start_position(&log).expect("partitions without a position were filtered out");
+        let index = log.partition.0;
+        let from = plan
+            .start_position(index)
+            .expect("partitions without a position were filtered out");
+        let is_over_limit = cursors.len() + unavailable.len() == limit;
         let offsets = match offsets {
             Ok(offsets) => offsets,
+            Err(_) if is_over_limit => continue,
             Err(rejection) => {
-                *failed_brokers
-                    .entry((leader, rejection.message))
-                    .or_default() += 1;
-                unavailable.push((log.partition.0, from));
+                unavailable.insert(index, (leader, rejection.message));
+                plan.start_positions.insert(index, from);
                 continue;
             }
         };
@@ -278,40 +332,31 @@ pub(super) async fn open_cursors(
             high_watermark: Long(offsets.high_watermark.0),
             last_stable_offset: offsets.last_stable.map(|offset| Long(offset.0)),
         });
-        cursors.push(PartitionCursor {
-            log,
-            from,
-            records: VecDeque::new(),
-            is_end: false,
-            is_started: false,
-            has_priority: false,
-            next_timestamp: offsets.latest.0,
-            fraction_read: 0.0,
-        });
+        if is_over_limit {
+            continue;
+        }
+        let next_timestamp = match (plan.timestamps.get(&index), plan.direction) {
+            (Some(timestamp), _) => *timestamp,
+            (None, Direction::Forward) => UNKNOWN_TIMESTAMP,
+            (None, Direction::Back) => offsets.latest.0,
+        };
+        let mut partition = PartitionCursor::new(log, from, next_timestamp);
+        if let (Direction::Back, StartPosition::At(offset)) = (plan.direction, from)
+            && offset <= offsets.log_start
+        {
+            (partition.is_end, partition.fraction_read) = (true, 1.0);
+        }
+        cursors.push(partition);
     }
-    plan.start_positions.extend(unavailable);
-    let failed_brokers = failed_brokers.into_iter();
-    let failed_brokers = failed_brokers.map(|((broker, reason), partitions)| Missing {
-        broker: broker.map(|broker| broker.0),
-        address: None,
-        partitions: Some(partitions),
-        why: reason,
-    });
-    let mut missing: Vec<Missing> = failed_brokers.collect();
-    if plan.direction == Direction::Forward && cursors.len() > MAX_MERGED_PARTITIONS {
-        remaining += cursors.len() - MAX_MERGED_PARTITIONS;
-        cursors.truncate(MAX_MERGED_PARTITIONS);
-    }
-    if remaining > 0 {
-        let reason = "too many partitions to read at once; select one with partition=";
-        missing.push(Missing {
-            broker: None,
-            address: None,
-            partitions: u32::try_from(remaining).ok(),
-            why: reason.to_owned(),
-        });
-    }
-    Ok((cursors, ends, missing))
+    let omitted = Omitted {
+        unavailable,
+        over_limit,
+    };
+    Ok(OpenPartitions {
+        cursors,
+        ends,
+        omitted,
+    })
 }
 
 pub(super) fn query(request: &Request<'_>) -> Result<Arc<Query>, Problem> {
@@ -345,7 +390,8 @@ fn read_plan(request: &Request<'_>) -> Result<ReadPlan, Problem> {
             (None, Some(position)) => match (position.0.parse(), position.1.parse()) {
                 (Ok(partition), Ok(offset)) => Ok(ReadPlan {
                     direction: Direction::Forward,
-                    start_positions: vec![(partition, StartPosition::At(Offset(offset)))],
+                    start_positions: [(partition, StartPosition::At(Offset(offset)))].into(),
+                    timestamps: BTreeMap::new(),
                     others: None,
                 }),
                 _ => Err(unknown_position(from)),
@@ -371,27 +417,33 @@ pub(super) fn parse_cursor(text: &str) -> Option<ReadPlan> {
         Some(text) => (text.trim_end_matches(','), Some(StartPosition::End)),
         None => (text, None),
     };
-    let start_positions = text
-        .split(',')
-        .filter(|entry| !entry.is_empty())
-        .map(|entry| {
-            let (partition, position) = entry.split_once(':')?;
-            let position = match (position, position.strip_prefix('@')) {
-                ("oldest", _) => StartPosition::Start,
-                ("newest", _) => StartPosition::End,
-                (_, Some(time)) => StartPosition::Since(Timestamp(time.parse().ok()?)),
-                (offset, None) => StartPosition::At(Offset(offset.parse().ok()?)),
-            };
-            Some((partition.parse().ok()?, position))
-        });
+    let (mut start_positions, mut timestamps) = (BTreeMap::new(), BTreeMap::new());
+    let mut timestamp = 0_i64;
+    for entry in text.split(',').filter(|entry| !entry.is_empty()) {
+        let mut fields = entry.splitn(3, ':');
+        let (partition, position) = (fields.next()?.parse().ok()?, fields.next()?);
+        let position = match (position, position.strip_prefix('@')) {
+            ("oldest", _) => StartPosition::Start,
+            ("newest", _) => StartPosition::End,
+            (_, Some(time)) => StartPosition::Since(Timestamp(time.parse().ok()?)),
+            (offset, None) => StartPosition::At(Offset(offset.parse().ok()?)),
+        };
+        start_positions.insert(partition, position);
+        if let Some(delta) = fields.next() {
+            timestamp = timestamp.wrapping_add(delta.parse().ok()?);
+            timestamps.insert(partition, timestamp);
+        }
+    }
     Some(ReadPlan {
         direction,
-        start_positions: start_positions.collect::<Option<_>>()?,
+        start_positions,
+        timestamps,
         others,
     })
 }
 
-/// Returns the cursor from which to resume, such as `3:91204117,0:17`. A trailing `*` covers
+/// Returns the cursor from which to resume, such as `0:17,3:91204117`. An optional third field is
+/// the partition's next timestamp minus the previous one in the cursor. A trailing `*` covers
 /// partitions not started yet. Returns `None` if no available partition has further records.
 pub(super) fn cursor(
     cursors: &[PartitionCursor],
@@ -405,24 +457,30 @@ pub(super) fn cursor(
         return None;
     }
     // Unavailable partitions keep their positions.
-    let mut positions = BTreeMap::from_iter(plan.start_positions.iter().copied());
+    let mut positions = plan.start_positions.clone();
     for partition in cursors {
         let index = partition.log.partition.0;
         let is_exhausted = partition.is_end && partition.records.is_empty();
         // A partition read back to its start must stay listed, or it would be read again from the
         // end.
-        match partition.resume_offset(direction) {
-            Some(offset) if !is_exhausted || direction == Direction::Back => {
-                positions.insert(index, StartPosition::At(offset))
-            }
-            _ => positions.remove(&index),
+        match partition.resume_position(direction) {
+            StartPosition::End => positions.remove(&index),
+            _ if is_exhausted && direction == Direction::Forward => positions.remove(&index),
+            position => positions.insert(index, position),
         };
     }
+    let mut previous = 0_i64;
     let mut entries = Vec::from_iter(positions.iter().map(|(index, position)| match position {
         StartPosition::Start => format!("{index}:oldest"),
         StartPosition::End => format!("{index}:newest"),
         StartPosition::Since(time) => format!("{index}:@{}", time.0),
-        StartPosition::At(offset) => format!("{index}:{offset}"),
+        StartPosition::At(offset) => match plan.timestamps.get(index) {
+            Some(timestamp) => {
+                let delta = timestamp.wrapping_sub(std::mem::replace(&mut previous, *timestamp));
+                format!("{index}:{offset}:{delta}")
+            }
+            None => format!("{index}:{offset}"),
+        },
     }));
     if cursors.iter().any(|it| it.from == StartPosition::End) {
         entries.push("*".to_owned());
@@ -536,20 +594,12 @@ mod tests {
 
     #[test]
     fn a_cursor_keeps_the_positions_of_unavailable_partitions() {
-        let available = PartitionCursor {
-            log: LogId {
-                topic: millrace_model::TopicId([1; 16]),
-                partition: PartitionId(0),
-            },
-            from: StartPosition::End,
-            records: VecDeque::new(),
-            is_end: false,
-            is_started: false,
-            has_priority: false,
-            next_timestamp: 0,
-            fraction_read: 0.0,
+        let log = LogId {
+            topic: millrace_model::TopicId([1; 16]),
+            partition: PartitionId(0),
         };
-        for text in ["3:17,4:newest,*", "f3:17,4:oldest,5:@9,*"] {
+        let available = PartitionCursor::new(log, StartPosition::End, 0);
+        for text in ["3:17:900,4:newest,5:2:-7,*", "f3:17,4:oldest,5:@9,*"] {
             let plan = parse_cursor(text).unwrap();
             let next = cursor(std::slice::from_ref(&available), &plan, plan.direction);
             assert_eq!(next.unwrap(), text);
@@ -563,11 +613,12 @@ mod tests {
             plan.start_positions,
             [(3, Offset(91_204_117)), (0, Offset(17))]
                 .map(|(index, offset)| (index, StartPosition::At(offset)))
+                .into()
         );
         assert!(plan.direction == Direction::Back && plan.others == Some(StartPosition::End));
         let plan = parse_cursor("f0:17").unwrap();
         assert!(plan.direction == Direction::Forward && plan.others.is_none());
-        for invalid in ["3", "a:1", "1:b", "f1:2;"] {
+        for invalid in ["3", "a:1", "1:b", "f1:2;", "1:2:", "1:2:3:4"] {
             assert!(parse_cursor(invalid).is_none(), "{invalid}");
         }
     }

@@ -1,5 +1,4 @@
-//! `GET topics/NAME/search` and `follow`: streams matching records, or new records, as server-sent
-//! events.
+//! `GET topics/NAME/search`: streams matching records as server-sent events.
 //!
 //! A search reads all partitions backward in step: it always continues with the partition that has
 //! the newest unread records. All records newer than some timestamp have therefore been searched,
@@ -10,7 +9,7 @@
 //! The broker does not keep the position of a search: each progress event carries the cursor as its
 //! event ID.
 //!
-//! Both streams end with an `error` event when the client's login or permission to read ends.
+//! A stream ends with an `error` event when the client's login or permission to read ends.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -20,25 +19,22 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_lite::stream::unfold;
-use hyper::StatusCode;
 use millrace_console::keys::likely_partitions;
 use millrace_console::query::Query;
-use millrace_console::record::{LISTED_BYTES, Record};
-use millrace_console::responses::{FollowProgress, Missing, Progress, SearchEnd, Undecoded};
+use millrace_console::record::LISTED_BYTES;
+use millrace_console::responses::{Progress, ReadableRange, SearchEnd, Undecoded};
 use millrace_console::time;
-use millrace_model::{ErrorCode, Timestamp, TopicId};
+use millrace_model::{Timestamp, TopicId};
 use millrace_net::http::Reply;
 use millrace_operations::operations::browse::{Direction, RecordRange, StartPosition};
-use millrace_replication::Rejection;
-use millrace_runtime::sleep;
 use millrace_shard::budget::Permit;
 use millrace_shard::clock;
 use serde::Serialize;
 
 use super::problem::Problem;
 use super::records::{
-    PartitionCursor, ReadPlan, cursor, open_cursors, parse_cursor, query, readable_topic,
-    unstable_offsets,
+    Omitted, OpenPartitions, PartitionCursor, ReadPlan, cursor, open_cursors, parse_cursor, query,
+    readable_topic, unstable_offsets,
 };
 use super::{ApiResult, Request};
 use crate::http::console::Console;
@@ -54,31 +50,22 @@ const MAX_BYTES: u64 = 8 << 30;
 const MAX_TIME: Duration = Duration::from_secs(60);
 
 /// Bytes read before yielding to other work.
-const CHUNK_BYTES: u64 = 2 << 20;
+pub(super) const CHUNK_BYTES: u64 = 2 << 20;
 
 /// Interval between progress events.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Polling interval of `follow`.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Maximum number of records per second sent by `follow`.
-const MAX_RECORDS_PER_SECOND: usize = 50;
-
-/// Keep-alive interval. A connection that is idle for a minute is closed.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
-
 /// State common to `search` and `follow`.
-struct StreamState {
-    console: Rc<Console>,
-    client: HttpClient,
-    topic: TopicId,
-    plan: ReadPlan,
-    cursors: Vec<PartitionCursor>,
-    query: Arc<Query>,
-    missing: Vec<Missing>,
-    held_back: u64,
-    reported_at: Instant,
+pub(super) struct StreamState {
+    pub(super) console: Rc<Console>,
+    pub(super) client: HttpClient,
+    pub(super) topic: TopicId,
+    pub(super) plan: ReadPlan,
+    pub(super) cursors: Vec<PartitionCursor>,
+    pub(super) query: Arc<Query>,
+    pub(super) omitted: Omitted,
+    pub(super) ends: Vec<ReadableRange>,
+    pub(super) reported_at: Instant,
     /// The permit that limits the number of concurrent streams.
     _permit: Permit,
 }
@@ -94,18 +81,8 @@ struct Search {
     is_finished: bool,
 }
 
-struct Follow {
-    stream: StreamState,
-    reported: FollowProgress,
-    is_first: bool,
-    /// Number of records that the rate limit currently allows.
-    allowance: f64,
-    scanned_at: Instant,
-    is_finished: bool,
-}
-
 /// Formats a server-sent event. The JSON has no line breaks, so one `data` line suffices.
-fn event(name: &str, id: Option<&str>, data: &impl Serialize) -> Bytes {
+pub(super) fn event(name: &str, id: Option<&str>, data: &impl Serialize) -> Bytes {
     let data = serde_json::to_string(data).expect("all map keys are strings");
     let id = id.map_or_else(String::new, |id| format!("id: {id}\n"));
     Bytes::from(format!("event: {name}\n{id}data: {data}\n\n"))
@@ -149,7 +126,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
     Ok(Reply::streamed("text/event-stream", events))
 }
 
-async fn open_stream(
+pub(super) async fn open_stream(
     request: &Request<'_>,
     name: &str,
     mut plan: ReadPlan,
@@ -161,8 +138,11 @@ async fn open_stream(
         .map_err(Problem::bad_request)?;
     let query = query(request)?;
     let permit = request.console.stream_permit().await?;
-    let (mut cursors, ends, missing) =
-        open_cursors(request, &topic, &mut plan, partition_filter, &query).await?;
+    let OpenPartitions {
+        mut cursors,
+        ends,
+        omitted,
+    } = open_cursors(request, &topic, &mut plan, partition_filter, &query).await?;
     if let Some(key) = query.key() {
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         let likely = likely_partitions(key.as_bytes(), count);
@@ -177,15 +157,15 @@ async fn open_stream(
         plan,
         cursors,
         query,
-        missing,
-        held_back: unstable_offsets(&ends),
+        omitted,
+        ends,
         reported_at: millrace_runtime::now(),
         _permit: permit,
     })
 }
 
 impl StreamState {
-    fn renew(&mut self) -> Result<(), Problem> {
+    pub(super) fn renew(&mut self) -> Result<(), Problem> {
         self.client.renew(&self.console, self.topic)
     }
 }
@@ -306,128 +286,10 @@ impl Search {
             cursor: cursor(&self.stream.cursors, &self.stream.plan, Direction::Back)
                 .filter(|_| reason != "all"),
             records: self.progress.records,
-            missing: std::mem::take(&mut self.stream.missing),
-            held_back: self.stream.held_back,
+            missing: self.stream.omitted.missing(),
+            held_back: unstable_offsets(&self.stream.ends),
             undecoded: std::mem::take(&mut self.undecoded),
         };
         self.events.push_back(event("end", None, &end));
-    }
-}
-
-/// `GET topics/NAME/follow`.
-pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
-    let plan = match request.http.header("last-event-id") {
-        Some(cursor) => {
-            parse_cursor(cursor).ok_or_else(|| Problem::bad_request("invalid `Last-Event-ID`"))?
-        }
-        None => ReadPlan::all_partitions(Direction::Forward, StartPosition::End),
-    };
-    let follow = Follow {
-        stream: open_stream(request, name, plan).await?,
-        reported: FollowProgress::default(),
-        is_first: true,
-        allowance: MAX_RECORDS_PER_SECOND as f64,
-        scanned_at: millrace_runtime::now(),
-        is_finished: false,
-    };
-    let events = unfold(follow, |mut follow| async move {
-        let console = Rc::clone(&follow.stream.console);
-        let events = console.track_cost(follow.next()).await?;
-        Some((events, follow))
-    });
-    Ok(Reply::streamed("text/event-stream", events))
-}
-
-impl Follow {
-    /// Waits for new records or the keep-alive interval and returns the resulting events, or
-    /// `None` after the last.
-    async fn next(&mut self) -> Option<Bytes> {
-        const DENIED: [StatusCode; 2] = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN];
-        while !self.is_finished {
-            // The first poll responds immediately to show that the stream has started.
-            let is_first = std::mem::take(&mut self.is_first);
-            if !is_first {
-                sleep(POLL_INTERVAL).await;
-            }
-            let mut events = Vec::new();
-            let result = self
-                .read_new_records()
-                .await
-                .and_then(|(records, failure)| {
-                    events.extend(records.iter().map(|record| event("hit", None, record)));
-                    failure.map_or(Ok(()), |it| Err(it.into()))
-                });
-            match result {
-                Ok(()) => {}
-                Err(problem) if DENIED.contains(&problem.status()) => {
-                    self.is_finished = true;
-                    return Some(event("error", None, &problem.body()));
-                }
-                Err(problem) => events.push(event("error", None, &problem.body())),
-            }
-            let since = millrace_runtime::elapsed(self.stream.reported_at);
-            if events.is_empty() && !is_first && since < KEEP_ALIVE_INTERVAL {
-                continue;
-            }
-            self.stream.reported_at = millrace_runtime::now();
-            let resume_cursor = cursor(&self.stream.cursors, &self.stream.plan, Direction::Forward);
-            events.push(event("progress", resume_cursor.as_deref(), &self.reported));
-            return Some(events.concat().into());
-        }
-        None
-    }
-
-    /// Returns the new records, and the error of a partition that cannot be read.
-    async fn read_new_records(&mut self) -> Result<(Vec<Record>, Option<Rejection>), Problem> {
-        self.stream.renew()?;
-        let (mut records, mut failure) = (Vec::new(), None);
-        let seconds = millrace_runtime::elapsed(self.scanned_at).as_secs_f64();
-        self.scanned_at = millrace_runtime::now();
-        self.allowance = (self.allowance + seconds * MAX_RECORDS_PER_SECOND as f64)
-            .min(MAX_RECORDS_PER_SECOND as f64);
-        let allowed = self.allowance as usize;
-        let stream = &mut self.stream;
-        let cluster_queries = &stream.console.cluster_queries;
-        let caller = stream.client.caller(&stream.console.shard);
-        for partition in &mut stream.cursors {
-            let requested = RecordRange {
-                way: Direction::Forward,
-                from: partition.from,
-                since: None,
-                query: Arc::clone(&stream.query),
-                records: allowed.saturating_sub(records.len()).max(1),
-                bytes: CHUNK_BYTES,
-                shown: LISTED_BYTES,
-            };
-            let page = match cluster_queries
-                .read(&caller, partition.log, requested)
-                .await
-            {
-                Ok(page) => page,
-                Err(rejection) => {
-                    if rejection.code == ErrorCode::OffsetOutOfRange {
-                        partition.from = StartPosition::End;
-                    }
-                    failure = Some(rejection);
-                    continue;
-                }
-            };
-            let mut next = page.next;
-            if !page.is_end
-                && let Ok(ends) = cluster_queries.ends(&caller, partition.log).await
-            {
-                // Records arrive faster than they can be sent: count and skip the rest.
-                next = ends.high_watermark;
-            }
-            self.reported.records += next.0.saturating_sub(page.start.0);
-            partition.from = StartPosition::At(next);
-            records.extend(page.records);
-        }
-        // The reads may have returned records that were written after a permission ended.
-        self.stream.renew()?;
-        records.truncate(allowed);
-        self.allowance -= records.len() as f64;
-        self.reported.shown += records.len() as u64;
-        Ok((records, failure))
     }
 }
