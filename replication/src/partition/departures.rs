@@ -2,7 +2,8 @@
 //!
 //! | follower | leaves | provided that |
 //! | --- | --- | --- |
-//! | has not caught up, or has no session | after `replica.lag.time.max.ms` | |
+//! | has not caught up, or has unsubscribed | after `replica.lag.time.max.ms` | |
+//! | has no session and all records | after `replica.lag.time.max.ms` | a second replica stays eligible to lead, where the floor requires one |
 //! | has no session and lacks a record | after `replica.disconnect.timeout.ms` | [`in_sync_floor`] replicas have a session |
 //! | is on a broker with a disk fault | at once | that many have a session and no fault |
 //! | is behind a lossy link | after it has lagged for a tenth of `replica.disconnect.timeout.ms` | the same |
@@ -10,7 +11,7 @@
 //! The last three rules need evidence of a fault. A follower that is only busy keeps its session, so
 //! overload ejects no follower early.
 //!
-//! **Invariant:** only the first rule takes the set below `min.insync.replicas`.
+//! **Invariant:** only the first two rules take the set below `min.insync.replicas`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,9 +59,11 @@ impl Departures<'_> {
             |since: Timestamp, ms: i64| Timestamp(since.0.saturating_add(ms).saturating_add(1));
         let Some(lagging_since) = member.lagging_since(self.leader_end) else {
             // A damaged follower ends its session, and can truncate its log only after it has left.
-            // Below `min.insync.replicas`, a follower that leaves remains an eligible leader.
-            let since = member.disconnected_since()?;
-            return Some(after(since, self.settings.max_lag_ms));
+            let deadline = after(member.disconnected_since()?, self.settings.max_lag_ms);
+            // A follower that leaves remains an eligible leader only below `min.insync.replicas`.
+            let keeps_successor = self.floor() <= self.settings.min_in_sync as usize
+                || self.meets_floor(Member::is_connected);
+            return (keeps_successor || member.has_unsubscribed()).then_some(deadline);
         };
         let lag_deadline = after(lagging_since, self.settings.max_lag_ms);
         match member.disconnected_since() {

@@ -30,6 +30,8 @@ pub(super) struct Member {
     last_report: Option<(Offset, Timestamp)>,
     pub(super) status: Option<BrokerStatus>,
     sender: Option<Sender>,
+    /// The last session that the follower has ended itself.
+    unsubscribed: Option<SessionId>,
     /// The last time at which the follower had a session.
     last_connected_at: Timestamp,
     /// The time until which the link to the follower counts as faulty.
@@ -66,6 +68,7 @@ impl Member {
             last_report: None,
             status,
             sender: None,
+            unsubscribed: None,
             lossy_until: None,
             last_connected_at: Timestamp(now.0.saturating_add(grace_ms)),
         }
@@ -149,6 +152,17 @@ impl Member {
             self.last_connected_at = now;
         }
         stopped
+    }
+
+    /// Records that the follower has ended `session`.
+    pub(super) fn record_unsubscription(&mut self, session: SessionId, now: Timestamp) {
+        self.stop(session, now);
+        self.unsubscribed = self.unsubscribed.max(Some(session));
+    }
+
+    /// Returns whether the follower has ended its latest session, rather than lost its connection.
+    pub(super) fn has_unsubscribed(&self) -> bool {
+        self.unsubscribed.is_some() && self.unsubscribed >= self.session
     }
 
     /// Returns what to send next and marks it as sent. `watermark` is the leader's watermark, and

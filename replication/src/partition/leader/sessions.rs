@@ -25,7 +25,9 @@ impl Leader {
                 .check_sender(from, session, epoch)
                 .and_then(|()| self.progress(now, from, session, end)),
             FollowerMessage::Unsubscribe { .. } => {
-                self.stop(now, from, session);
+                if let Some(member) = self.members.get_mut(&from) {
+                    member.record_unsubscription(session, now);
+                }
                 Ok(())
             }
         };
