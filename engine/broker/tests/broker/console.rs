@@ -568,16 +568,34 @@ async fn a_search_reports_its_hits_and_its_completion() {
     assert_eq!(invalid.status, 400);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_partition_does_not_stop_following() {
-    let rig = populated_rig().await;
+/// Follows the topic `orders`, and returns the lines of the response.
+fn follow(rig: &Rig, headers: &str) -> impl Iterator<Item = String> + use<> {
     let mut stream = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
     stream
         .set_read_timeout(Some(Duration::from_secs(60)))
         .unwrap();
-    let request = "GET /api/v1/topics/orders/follow HTTP/1.1\r\nhost: localhost\r\nlast-event-id: f0:0,1:99\r\n\r\n";
-    stream.write_all(request.as_bytes()).unwrap();
-    let lines = BufReader::new(stream).lines().map(Result::unwrap);
+    let line = "GET /api/v1/topics/orders/follow HTTP/1.1";
+    write!(stream, "{line}\r\nhost: localhost\r\n{headers}\r\n").unwrap();
+    BufReader::new(stream).lines().map(Result::unwrap)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follow_includes_added_partitions() {
+    let rig = populated_rig().await;
+    let mut lines = follow(&rig, "").take(60);
+    assert!(lines.any(|it| it == "event: progress"));
+    let altered = json!({"id": get(&rig, "topics/orders")["id"], "partitions": 3});
+    assert_eq!(change(&rig, "PATCH topics/orders", &altered).status, 200);
+    let record = json!({"partition": 2, "value": "in a new partition"});
+    let produced = change(&rig, "POST topics/orders/records", &record);
+    assert_eq!(produced.json()["partition"], 2);
+    assert!(lines.any(|it| it.contains("in a new partition")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_partition_does_not_stop_following() {
+    let rig = populated_rig().await;
+    let lines = follow(&rig, "last-event-id: f0:0,1:99\r\n");
     // `*` means that the failed partition continues at its end.
     let mut expected = vec!["event: hit", "event: error", "\"missing\":", ",*"];
     for line in lines.take(500) {

@@ -24,7 +24,7 @@ use millrace_shard::clock;
 use millrace_shard::join::now_or_never;
 
 use super::problem::Problem;
-use super::records::{PartitionCursor, ReadPlan, cursor, parse_cursor};
+use super::records::{MAX_MERGED_PARTITIONS, PartitionCursor, ReadPlan, cursor, parse_cursor};
 use super::search::{CHUNK_BYTES, StreamState, event, open_stream};
 use super::{ApiResult, Request};
 
@@ -49,6 +49,8 @@ struct Follow {
     pending: BTreeMap<usize, (Task<ReadResult>, Instant)>,
     reported: FollowProgress,
     is_first: bool,
+    /// Whether the request selects no particular partition.
+    covers_topic: bool,
     /// Number of records that the rate limit currently allows.
     allowance: f64,
     polled_at: Instant,
@@ -87,6 +89,7 @@ pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
         pending: BTreeMap::new(),
         reported: FollowProgress::default(),
         is_first: true,
+        covers_topic: request.query.value("partition").is_none(),
         allowance: MAX_RECORDS_PER_SECOND,
         polled_at: now(),
         is_finished: false,
@@ -143,6 +146,9 @@ impl Follow {
             topic: self.stream.topic,
             partition: PartitionId(0),
         })?;
+        if self.covers_topic {
+            self.add_new_partitions();
+        }
         let (mut records, mut problem) = (Vec::new(), None);
         let refill = elapsed(self.polled_at).as_secs_f64() * MAX_RECORDS_PER_SECOND;
         self.polled_at = now();
@@ -187,6 +193,31 @@ impl Follow {
         self.allowance -= records.len() as f64;
         self.reported.shown += records.len() as u64;
         Ok((records, problem))
+    }
+
+    /// Follows the partitions that have been added to the topic, from their first record.
+    fn add_new_partitions(&mut self) {
+        let stream = &mut self.stream;
+        let cluster = stream.console.shard.metadata().cluster();
+        let Some(topic) = cluster.topic(stream.topic) else {
+            return;
+        };
+        for index in stream.partition_count..topic.partitions.len() {
+            let log = LogId {
+                topic: stream.topic,
+                partition: PartitionId(index as u32),
+            };
+            if !stream.query.may_match_in(log.partition.0) {
+                continue;
+            }
+            if stream.cursors.len() < MAX_MERGED_PARTITIONS {
+                let cursor = PartitionCursor::new(log, StartPosition::Start, 0);
+                stream.cursors.push(cursor);
+            } else {
+                stream.omitted.over_limit += 1;
+            }
+        }
+        stream.partition_count = topic.partitions.len();
     }
 
     /// Starts a read of a partition unless one is pending, and returns its result if it is complete.

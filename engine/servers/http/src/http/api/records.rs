@@ -26,7 +26,7 @@ use super::{ApiResult, Request, json};
 
 /// Maximum number of partitions merged in a forward read. A backward read of more starts with the
 /// most recently written.
-const MAX_MERGED_PARTITIONS: usize = 64;
+pub(super) const MAX_MERGED_PARTITIONS: usize = 64;
 
 /// Maximum number of partitions whose logs are opened to read their start and end offsets.
 const MAX_OPENED: usize = 512;
@@ -256,7 +256,7 @@ pub(super) struct OpenPartitions {
 pub(super) struct Omitted {
     /// The leader and the error of each unavailable partition.
     pub(super) unavailable: BTreeMap<u32, (Option<BrokerId>, String)>,
-    over_limit: usize,
+    pub(super) over_limit: usize,
 }
 
 impl Omitted {

@@ -60,6 +60,8 @@ pub(super) struct StreamState {
     pub(super) console: Rc<Console>,
     pub(super) client: HttpClient,
     pub(super) topic: TopicId,
+    /// The topic's number of partitions when the cursors were opened.
+    pub(super) partition_count: usize,
     pub(super) plan: ReadPlan,
     pub(super) cursors: Vec<PartitionCursor>,
     pub(super) query: Arc<Query>,
@@ -154,6 +156,7 @@ pub(super) async fn open_stream(
         console: Rc::clone(request.console),
         client: request.client.clone(),
         topic: topic.id,
+        partition_count: topic.partitions.len(),
         plan,
         cursors,
         query,
