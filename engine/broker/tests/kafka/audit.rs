@@ -53,12 +53,11 @@ fn large_requests_write_few_and_short_events() {
     rig.shut_down();
     let text = std::fs::read_to_string(&file).unwrap();
     for (expected, count) in [
-        ("request for records", 2),
-        (
-            "t-64: request for records before 0, in partition 65 before 0",
-            1,
-        ),
+        ("request for records before 0", 66),
+        ("request for records before 0\"", 5),
+        ("t-64: request for records before 0; t-65: ", 1),
         ("u: abort for producer", 1),
+        (", 63] and 1936 more", 1),
     ] {
         assert_eq!(text.matches(expected).count(), count, "{text}");
     }

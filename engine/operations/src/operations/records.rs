@@ -220,7 +220,7 @@ pub async fn delete_before(
 /// Records a DeleteRecords request as a routine change, because Kafka Streams sends one every 30
 /// seconds.
 fn audit_deletions(shard: &Shard, caller: &Caller<'_>, queries: &Queries<Option<Offset>>) {
-    const PARTITIONS_PER_EVENT: usize = 64;
+    const PARTITIONS_PER_EVENT: usize = 16;
     let kind = ChangeKind {
         message: "record deletion requested",
         operation: Operation::Delete.name(),
@@ -231,17 +231,12 @@ fn audit_deletions(shard: &Shard, caller: &Caller<'_>, queries: &Queries<Option<
     let events = topics.flat_map(|it| it.chunks(PARTITIONS_PER_EVENT));
     let descriptions = events.map(|deletions| {
         let topic = shard.metadata().name(deletions[0].0.topic);
-        let parts = deletions.iter().enumerate().map(|(index, (log, before))| {
+        let parts = deletions.iter().map(|(log, before)| {
+            let partition = log.partition;
             let end = before.map_or_else(|| "the high watermark".to_owned(), |it| it.to_string());
-            match index {
-                0 => format!(
-                    "{topic}-{}: request for records before {end}",
-                    log.partition
-                ),
-                _ => format!(", in partition {} before {end}", log.partition),
-            }
+            format!("{topic}-{partition}: request for records before {end}")
         });
-        parts.collect()
+        Vec::from_iter(parts).join("; ")
     });
     caller
         .audit

@@ -166,16 +166,19 @@ pub async fn write_markers(
 }
 
 fn audit_markers(caller: &Caller<'_>, markers: &[MarkerToWrite]) {
+    const MAX_LISTED: usize = 64;
     for marker in markers {
         let result = if marker.commit { "commit" } else { "abort" };
         for it in &marker.partitions {
-            let (topic, partitions) = (truncate(&it.topic), format!("{:?}", it.partitions));
-            let subject = format!(
-                "{}: {result} for producer {} in partitions {}",
-                topic.escape_debug(),
+            let (listed, others) = it.partitions.split_at(it.partitions.len().min(MAX_LISTED));
+            let mut subject = format!(
+                "{}: {result} for producer {} in partitions {listed:?}",
+                truncate(&it.topic).escape_debug(),
                 marker.producer.id,
-                truncate(&partitions)
             );
+            if !others.is_empty() {
+                subject += &format!(" and {} more", others.len());
+            }
             caller.audit_change(
                 "transaction marker requested",
                 Operation::Alter,
