@@ -26,12 +26,12 @@ impl History {
         self.advance(QUIESCE_TIME)?;
         let before = self.world.polls();
         self.advance(MEASUREMENT_TIME)?;
-        let steps = (self.world.polls() - before) / MEASUREMENT_TIME.as_secs();
+        let polls = (self.world.polls() - before) / MEASUREMENT_TIME.as_secs();
         let brokers = self.brokers() as u64;
-        tracing::debug!(steps, brokers, "steps in one idle second");
+        tracing::debug!(polls, brokers, "polls in one idle second");
         ensure!(
-            steps <= brokers * MAX_POLLS,
-            "{brokers} idle brokers take {steps} steps per second"
+            polls <= brokers * MAX_POLLS,
+            "{brokers} idle brokers make {polls} polls per second"
         );
         Ok(())
     }
