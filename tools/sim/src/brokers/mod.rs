@@ -31,7 +31,7 @@
 //!   requested state; see [`quorum`].
 //! - Every request on an intact connection gets a response, and every replica is eventually in sync
 //!   again.
-//! - Unused brokers are idle; see [`silence`]. Only cluster histories check this.
+//! - Unused brokers are idle; see [`idle`]. Only cluster histories check this.
 //!
 //! A [`stalls`] history has one lasting fault instead, and checks how long producers wait.
 //! A [`queues`] history checks share groups and delayed delivery.
