@@ -128,7 +128,8 @@ fn clock(host: &Host) -> Check {
     }
 }
 
-/// Checks that device interrupts are spread over the cores.
+/// Checks that device interrupts are spread over the cores. Disk requests complete on the core that
+/// handles the disk's interrupts, which may matter on a multi-socket machine.
 fn interrupts(host: &Host) -> Check {
     let (name, purpose) = (
         "interrupts",

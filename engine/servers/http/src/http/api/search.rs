@@ -60,7 +60,7 @@ pub(super) struct StreamState {
     pub(super) console: Rc<Console>,
     pub(super) client: HttpClient,
     pub(super) topic: TopicId,
-    /// The topic's number of partitions when the cursors were opened.
+    /// The topic's number of partitions when cursors were last opened for it.
     pub(super) partition_count: usize,
     pub(super) plan: ReadPlan,
     pub(super) cursors: Vec<PartitionCursor>,
