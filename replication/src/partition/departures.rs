@@ -3,7 +3,7 @@
 //! | follower | leaves | provided that |
 //! | --- | --- | --- |
 //! | has not caught up, or has unsubscribed | after `replica.lag.time.max.ms` | |
-//! | has no session and all records | after `replica.lag.time.max.ms` | it is not the last possible successor |
+//! | has no session and all records | after `replica.lag.time.max.ms` | the floor is at most `min.insync.replicas`, or enough replicas have a session to reach it |
 //! | has no session and lacks a record | after `replica.disconnect.timeout.ms` | [`in_sync_floor`] replicas have a session |
 //! | is on a broker with a disk fault | at once | that many have a session and no fault |
 //! | is behind a lossy link | after it has lagged for a tenth of `replica.disconnect.timeout.ms` | the same |
