@@ -26,7 +26,6 @@ mod threads;
 
 use std::sync::Arc;
 
-use millrace_config::checks;
 use millrace_config::config::Config;
 use millrace_model::BrokerId;
 use millrace_shard::audit::AuditFile;
@@ -111,10 +110,10 @@ impl Broker {
         let (all_inputs, inboxes, ready) =
             all_inputs.into_shard_inputs(sockets.shard_listeners(shards));
         let mut threads = Threads::default();
-        let io = checks::runtime(&config);
-        if let Err(error) = threads.start(all_inputs, io, pinned.then_some(cores.as_slice())) {
-            return Err(abort_startup(threads, inboxes, error, &ready));
-        }
+        let io = match threads.start(all_inputs, &config, pinned.then_some(cores.as_slice())) {
+            Ok(io) => io,
+            Err(error) => return Err(abort_startup(threads, inboxes, error, &ready)),
+        };
         for _ in 0..shards.get() {
             match ready.recv() {
                 Ok(Ok(())) => {}

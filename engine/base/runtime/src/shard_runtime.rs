@@ -69,12 +69,22 @@ pub(crate) fn current() -> Rc<ShardRuntime> {
         {
             return Rc::clone(runtime);
         }
-        let runtime = ShardRuntime::new(|doorbell| Ok(Backend::Uring(Ring::new(doorbell)?)));
-        let runtime = Rc::new(runtime.expect("the kernel provides an io_uring for each executor"));
-        *current = Some(Current(Rc::clone(&runtime)));
-        uring::start_driver(&runtime);
-        runtime
+        set_uring(current).expect("the kernel provides an io_uring for each executor")
     })
+}
+
+/// Creates this thread's runtime state in a new glommio executor.
+pub(crate) fn create_ring() -> io::Result<()> {
+    CURRENT.with_borrow_mut(set_uring).map(drop)
+}
+
+#[cold]
+fn set_uring(current: &mut Option<Current>) -> io::Result<Rc<ShardRuntime>> {
+    let runtime = ShardRuntime::new(|doorbell| Ok(Backend::Uring(Ring::new(doorbell)?)))?;
+    let runtime = Rc::new(runtime);
+    *current = Some(Current(Rc::clone(&runtime)));
+    uring::start_driver(&runtime);
+    Ok(runtime)
 }
 
 /// Returns this thread's runtime state, if it has one.

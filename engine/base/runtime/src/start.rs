@@ -4,7 +4,6 @@ use std::fmt;
 use std::io;
 use std::thread::JoinHandle;
 
-use glommio::ExecutorJoinHandle;
 use io_uring::{IoUring, Probe, opcode};
 
 use crate::shard_runtime::{Backend, current};
@@ -83,7 +82,7 @@ const OPERATIONS: [(&str, u8); 18] = [
 pub fn probe() -> Result<(), UnavailableReason> {
     let rejected =
         |error: io::Error| UnavailableReason::Rejected(error.raw_os_error().unwrap_or(libc::EIO));
-    let ring = IoUring::new(2).map_err(rejected)?;
+    let ring = uring::locked_memory::retry(|| IoUring::new(2)).map_err(rejected)?;
     let mut probe = Probe::new();
     ring.submitter()
         .register_probe(&mut probe)
@@ -111,18 +110,12 @@ pub struct StartOptions {
 
 /// A handle to a running shard.
 #[derive(Debug)]
-pub struct RunningShard<T: Send + 'static>(Thread<T>);
-
-#[derive(Debug)]
-enum Thread<T: Send + 'static> {
-    Uring(ExecutorJoinHandle<T>),
-    Portable(JoinHandle<io::Result<T>>),
-}
+pub struct RunningShard<T: Send + 'static>(JoinHandle<io::Result<T>>);
 
 /// Runs a shard on its own thread until the future that `shard` creates there completes.
 ///
 /// # Errors
-/// The thread or the ring cannot be created.
+/// The thread cannot be created. [`RunningShard::join`] reports a runtime that cannot be created.
 pub fn start<F>(
     options: &StartOptions,
     shard: impl FnOnce() -> F + Send + 'static,
@@ -132,8 +125,8 @@ where
     F::Output: Send + 'static,
 {
     Ok(RunningShard(match options.kind {
-        Kind::Uring => Thread::Uring(uring::start(&options.name, options.core, shard)?),
-        Kind::Portable => Thread::Portable(portable::start(&options.name, options.core, shard)?),
+        Kind::Uring => uring::start(&options.name, options.core, shard)?,
+        Kind::Portable => portable::start(&options.name, options.core, shard)?,
         #[cfg(feature = "simulated")]
         Kind::Simulated => return Err(needs_world()),
     }))
@@ -145,12 +138,9 @@ impl<T: Send + 'static> RunningShard<T> {
     /// # Errors
     /// A user-facing message if the shard failed or panicked.
     pub fn join(self) -> Result<T, String> {
-        match self.0 {
-            Thread::Uring(thread) => thread.join().map_err(|error| error.to_string()),
-            Thread::Portable(thread) => match thread.join() {
-                Ok(outcome) => outcome.map_err(|error| error.to_string()),
-                Err(_) => Err("its thread has panicked".to_owned()),
-            },
+        match self.0.join() {
+            Ok(outcome) => outcome.map_err(|error| error.to_string()),
+            Err(_) => Err("its thread has panicked".to_owned()),
         }
     }
 }

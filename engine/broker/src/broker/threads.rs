@@ -8,6 +8,8 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::sync::Once;
 
+use millrace_config::checks;
+use millrace_config::config::{Config, Io};
 use millrace_model::ShardId;
 use millrace_runtime::{Kind, RunningShard, StartOptions};
 
@@ -20,16 +22,51 @@ use super::{StartError, slice};
 pub(super) struct Threads(Vec<(RunningShard<usize>, flume::Receiver<Infallible>)>);
 
 impl Threads {
-    /// Starts the shards, pinned to `cores` if given, and waits until each has its executor.
+    /// Starts the shards, pinned to `cores` if given, and returns the runtime that they all use.
+    ///
+    /// Only an attempt shows whether the rings of all shards fit the limit on locked memory: that
+    /// depends on the kernel, on capabilities and on the user's other processes.
     pub(super) fn start(
         &mut self,
         all_inputs: Vec<ShardInputs>,
+        config: &Config,
+        cores: Option<&[usize]>,
+    ) -> Result<Kind, StartError> {
+        let shards: Vec<_> = all_inputs.iter().map(|inputs| inputs.id).collect();
+        let mut kind = checks::runtime(config);
+        let senders = match self.create_executors(&shards, kind, cores) {
+            Err(StartError::Executor { reason, .. })
+                if kind == Kind::Uring && config.io == Io::Auto =>
+            {
+                std::mem::take(self).join();
+                kind = Kind::Portable;
+                let senders = self.create_executors(&shards, kind, cores)?;
+                tracing::warn!(
+                    shards = shards.len(),
+                    %reason,
+                    "cannot create an io_uring for every shard, so the broker runs without it and uses more CPU; raise the limit on locked memory as `millrace tune --check` recommends, or set io = portable"
+                );
+                senders
+            }
+            outcome => outcome?,
+        };
+        for (sender, inputs) in senders.iter().zip(all_inputs) {
+            // The send fails only if the thread has exited, which closes its channel for readiness.
+            let _ = sender.send(inputs);
+        }
+        Ok(kind)
+    }
+
+    /// Starts a thread for each shard and waits until each has its executor. A thread runs its
+    /// shard when it receives the inputs, and exits if its sender is dropped instead.
+    fn create_executors(
+        &mut self,
+        shards: &[ShardId],
         kind: Kind,
         cores: Option<&[usize]>,
-    ) -> Result<(), StartError> {
-        let mut executors = Vec::new();
-        for inputs in all_inputs {
-            let id = inputs.id;
+    ) -> Result<Vec<flume::Sender<ShardInputs>>, StartError> {
+        let (mut executors, mut senders) = (Vec::new(), Vec::new());
+        for &id in shards {
             let options = StartOptions {
                 name: format!("shard-{id}"),
                 core: cores.map(|cores| cores[usize::from(id.0) % cores.len()]),
@@ -37,11 +74,16 @@ impl Threads {
             };
             let (alive, ended) = flume::bounded(0);
             let (created, executor) = flume::bounded(1);
+            let (sender, inputs) = flume::bounded(1);
             let started = millrace_runtime::start(&options, move || async move {
                 SHARD.set(Some(id));
                 // The send fails only if startup was aborted.
                 let _ = created.send(());
                 let _alive: flume::Sender<Infallible> = alive;
+                // Blocking is harmless, because the executor has no other work yet.
+                let Ok(inputs) = inputs.recv() else {
+                    return 0;
+                };
                 if let Err(error) = slice::shorten() {
                     tracing::debug!(%error, "cannot set the time slice of this shard; it keeps the default");
                 }
@@ -51,10 +93,9 @@ impl Threads {
                 shard: id,
                 reason: error.to_string(),
             });
-            // On error, dropping the remaining inputs closes the channels that started shards wait
-            // on.
             self.0.push((started?, ended));
             executors.push((id, executor));
+            senders.push(sender);
         }
         // A thread that cannot create its executor exits without running the shard.
         for (shard, executor) in executors {
@@ -64,7 +105,7 @@ impl Threads {
                 return Err(StartError::Executor { shard, reason });
             }
         }
-        Ok(())
+        Ok(senders)
     }
 
     pub(super) fn have_exited(&self) -> bool {

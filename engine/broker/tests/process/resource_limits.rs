@@ -1,9 +1,12 @@
-//! A broker that runs out of resources during startup exits with an error.
+//! A broker that runs out of resources during startup exits with an error, or does without io_uring
+//! if it may.
 
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 
+use millrace_testkit::client::{Kafka, batch, records};
 use millrace_testkit::poll::eventually;
-use millrace_testkit::process::Launcher;
+use millrace_testkit::process::{BrokerProcess, Launcher};
 
 /// Passes the startup checks, which do not count inherited descriptors.
 const LIMIT: i32 = 1024;
@@ -33,11 +36,15 @@ fn startup_failure(io: &str, available: i32) -> Option<String> {
         // SAFETY: the closure only makes system calls.
         .configure(|command| unsafe { command.pre_exec(occupy_descriptors) })
         .spawn();
+    failure(&mut broker, &format!("{io} and {available} files"))
+}
+
+/// Waits for the end of startup, and returns the log unless the broker becomes ready.
+fn failure(broker: &mut BrokerProcess, case: &str) -> Option<String> {
     let is_ready = || broker.stdout().starts_with("ready");
-    eventually(
-        &format!("the end of startup with {io} and {available} files"),
-        || is_ready() || broker.log().lines().any(|line| line.starts_with("error: ")),
-    );
+    eventually(&format!("the end of startup with {case}"), || {
+        is_ready() || broker.log().lines().any(|line| line.starts_with("error: "))
+    });
     if is_ready() {
         return None;
     }
@@ -47,11 +54,68 @@ fn startup_failure(io: &str, available: i32) -> Option<String> {
 
 #[test]
 fn startup_fails_if_any_shard_cannot_create_its_executor() {
-    for io in ["uring", "portable"] {
+    for io in ["uring", "portable", "auto"] {
         let logs: String = (6..)
             .map_while(|available| startup_failure(io, available))
             .collect();
         assert!(logs.contains("check the limits on open files"), "{logs}");
         assert!(!logs.contains("shard 0 did not start"), "{logs}");
+    }
+}
+
+/// Starts eight shards with enough locked memory for the startup checks, but for the rings of only
+/// a few shards. On some older kernels, rings need none.
+fn start_with_little_locked_memory(directory: &Path, io: &str) -> BrokerProcess {
+    const CAP_IPC_LOCK: libc::c_ulong = 14;
+    let restrict = || {
+        let limit = libc::rlimit {
+            rlim_cur: 1 << 20,
+            rlim_max: 1 << 20,
+        };
+        // SAFETY: the calls take plain numbers and a pointer to an initialized limit.
+        unsafe {
+            libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const limit);
+            // This capability exempts root from the limit. Other users do not have it.
+            libc::prctl(libc::PR_CAPBSET_DROP, CAP_IPC_LOCK, 0, 0, 0);
+        }
+        Ok(())
+    };
+    Launcher::new(env!("CARGO_BIN_EXE_millrace"))
+        .data_dir(directory)
+        .args(["--cores=8", "--shard-pinned=false", "--num-partitions=8"])
+        .args(["--io", io])
+        .ephemeral_ports()
+        // SAFETY: the closure only makes system calls.
+        .configure(|command| unsafe { command.pre_exec(restrict) })
+        .spawn()
+}
+
+#[test]
+fn all_shards_serve_if_their_rings_exceed_the_locked_memory_limit() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut broker = start_with_little_locked_memory(directory.path(), "auto");
+    assert_eq!(failure(&mut broker, "little locked memory"), None);
+    let mut kafka = Kafka::connect(broker.wait_for_ready().kafka());
+    kafka.topic("t");
+    for partition in 0..8 {
+        kafka.produce("t", partition, batch(&["kept"]));
+        let fetched = records(&kafka.fetch("t", partition, 0));
+        assert_eq!(fetched, [(0, "kept".to_owned())]);
+    }
+    let is_portable = broker.metrics().contains("io=\"portable\"");
+    let log = broker.log();
+    assert_eq!(log.contains("runs without it"), is_portable, "{log}");
+    assert!(!log.contains("panicked"), "{log}");
+}
+
+#[test]
+fn an_explicit_io_uring_is_not_replaced_for_lack_of_locked_memory() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut broker = start_with_little_locked_memory(directory.path(), "uring");
+    if let Some(log) = failure(&mut broker, "little locked memory") {
+        let names_cause = log.contains("locked memory") || log.contains("can be locked");
+        assert!(names_cause && !log.contains("panicked"), "{log}");
+    } else {
+        assert!(broker.wait_for_ready().metrics().contains("io=\"uring\""));
     }
 }

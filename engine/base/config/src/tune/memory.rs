@@ -3,8 +3,7 @@
 use super::{BootSetting, Check, Host};
 use crate::config::{Config, DiskMode};
 
-/// Upper bound, with headroom, on the locked memory of one shard's rings. See docs/decisions.md,
-/// "Dependencies".
+/// Upper bound, with headroom, on the locked memory of one shard's rings.
 const LOCKED_PER_SHARD: u64 = 2 << 20;
 
 /// `LimitMEMLOCK` of the packaged unit, which a drop-in must not lower.

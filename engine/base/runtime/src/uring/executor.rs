@@ -2,14 +2,16 @@
 
 use std::cell::Cell;
 use std::io;
+use std::thread::JoinHandle;
 
 use glommio::{
-    ExecutorJoinHandle, GlommioError, Latency, LocalExecutorBuilder, Placement, PoolPlacement,
-    Shares, TaskQueueHandle,
+    GlommioError, Latency, LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
+    TaskQueueHandle,
 };
 
-use super::PREEMPTION_TIMER;
 use super::task::main_task;
+use super::{PREEMPTION_TIMER, locked_memory};
+use crate::shard_runtime::create_ring;
 use crate::task::Class;
 
 /// Memory that an executor registers with its ring. This is the minimum, because file I/O uses the
@@ -29,17 +31,18 @@ thread_local! {
     static QUEUES: Cell<Option<[TaskQueueHandle; 3]>> = const { Cell::new(None) };
 }
 
-fn builder(core: Option<usize>) -> LocalExecutorBuilder {
-    LocalExecutorBuilder::new(core.map_or(Placement::Unbound, Placement::Fixed))
-        .preempt_timer(PREEMPTION_TIMER)
-        .blocking_thread_pool_placement(PoolPlacement::Unbound(GLOMMIO_THREADS))
-        .io_memory(IO_MEMORY)
-        .ring_depth(RING_DEPTH)
-}
-
-/// Converts glommio's error to an `io::Error`.
-fn to_io_error(error: &GlommioError<()>) -> io::Error {
-    io::Error::other(error.to_string())
+fn create(core: Option<usize>) -> io::Result<LocalExecutor> {
+    locked_memory::retry(|| {
+        let builder = LocalExecutorBuilder::new(core.map_or(Placement::Unbound, Placement::Fixed))
+            .preempt_timer(PREEMPTION_TIMER)
+            .blocking_thread_pool_placement(PoolPlacement::Unbound(GLOMMIO_THREADS))
+            .io_memory(IO_MEMORY)
+            .ring_depth(RING_DEPTH);
+        builder.make().map_err(|error| match error {
+            GlommioError::IoError(error) => error,
+            error => io::Error::other(error.to_string()),
+        })
+    })
 }
 
 /// Registers one task queue per class until it is dropped.
@@ -74,26 +77,27 @@ pub(crate) fn start<F>(
     name: &str,
     core: Option<usize>,
     shard: impl FnOnce() -> F + Send + 'static,
-) -> io::Result<ExecutorJoinHandle<F::Output>>
+) -> io::Result<JoinHandle<io::Result<F::Output>>>
 where
     F: Future + 'static,
     F::Output: Send + 'static,
 {
-    let started = builder(core).name(name).spawn(move || async move {
-        let _queues = Queues::create();
-        main_task(Box::pin(shard())).await
-    });
-    started.map_err(|error| to_io_error(&error))
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    thread.spawn(move || run_on(core, shard))
 }
 
 /// Runs `future` on this thread.
 pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
-    let executor = builder(None).make().map_err(|error| to_io_error(&error))?;
     let future = Box::pin(future);
-    Ok(executor.run(async move {
+    run_on(None, || future)
+}
+
+fn run_on<F: Future>(core: Option<usize>, shard: impl FnOnce() -> F) -> io::Result<F::Output> {
+    create(core)?.run(async move {
         let _queues = Queues::create();
-        main_task(future).await
-    }))
+        create_ring()?;
+        Ok(main_task(Box::pin(shard())).await)
+    })
 }
 
 /// Returns the queue of a class, if this module created the thread's executor.

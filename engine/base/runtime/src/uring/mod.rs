@@ -23,6 +23,7 @@
 mod driver;
 mod executor;
 mod fallback_timers;
+pub(crate) mod locked_memory;
 mod task;
 mod task_waker;
 mod wake_ups;
@@ -119,7 +120,7 @@ pub(crate) struct Ring {
 
 impl Ring {
     pub(crate) fn new(doorbell: &Arc<Doorbell>) -> io::Result<Self> {
-        let uring = set_up()?;
+        let uring = locked_memory::retry(set_up)?;
         let ring = Self {
             can_nap: uring.params().is_feature_ext_arg(),
             executor: glommio::executor().id(),

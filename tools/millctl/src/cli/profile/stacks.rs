@@ -66,7 +66,7 @@ impl Stacks {
     }
 
     fn add(&mut self, thread: &str, frames: &[Frame]) {
-        // The io_uring runtime appends the number of its executor to a shard's name.
+        // Older brokers append the number of the executor to a shard's name.
         let thread = thread
             .rsplit_once('-')
             .map(|(name, _)| name)
