@@ -139,6 +139,10 @@ pub(super) fn abort_on_shard_panic() {
     ONCE.call_once(|| {
         let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
+            if millrace_runtime::uring::is_creating_executor() {
+                // The message would blame the kernel's version for a lack of locked memory.
+                return tracing::debug!(%panic, "cannot create an executor");
+            }
             default_hook(panic);
             if let Some(shard) = SHARD.get() {
                 tracing::error!(%shard, "a shard has panicked; aborting the broker");

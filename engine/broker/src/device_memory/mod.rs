@@ -129,6 +129,10 @@ impl Chunks {
         let free = self.occupancy.free();
         let (chunk, at) = match self.occupancy.allocate(count) {
             Some(run) => run,
+            // The buffer is outside of this thread's chunks, so `deallocate` unmaps it.
+            None if millrace_runtime::uring::is_creating_executor() => {
+                return map(count as usize * self.class.unit(), libc::MADV_NOHUGEPAGE);
+            }
             None => {
                 let chunk = map_chunk(self.class);
                 if chunk.is_null() {
@@ -154,8 +158,8 @@ impl Chunks {
             .deallocate(address & !(len - 1), at, count)
             .is_none()
         {
-            // The buffer belongs to another thread, whose bitmap keeps it marked as used. Unmap its
-            // pages to release the memory.
+            // The buffer has its own mapping, or belongs to another thread, whose bitmap keeps it
+            // marked as used. Unmap its pages to release the memory.
             return unmap(buffer, count as usize * unit);
         }
         self.unmap_free();
@@ -233,12 +237,23 @@ pub fn needs_chunks() -> bool {
 
 /// Maps a zeroed, aligned chunk. Returns null if the system is out of memory.
 fn map_chunk(class: Class) -> *mut u8 {
-    let len = class.chunk();
+    let advice = match class {
+        // Adjacent chunks merge into one mapping, which the kernel might otherwise back with huge
+        // pages.
+        Class::Small => libc::MADV_NOHUGEPAGE,
+        Class::Large => libc::MADV_HUGEPAGE,
+    };
+    map(class.chunk(), advice)
+}
+
+/// Maps `len` zeroed bytes, aligned to at least `len`. Returns null if the system is out of memory.
+fn map(len: usize, advice: libc::c_int) -> *mut u8 {
+    let align = len.next_power_of_two();
     // SAFETY: this creates a new anonymous mapping at an address chosen by the kernel.
     let mapped = unsafe {
         libc::mmap(
             ptr::null_mut(),
-            2 * len,
+            len + align,
             libc::PROT_READ | libc::PROT_WRITE,
             libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
             -1,
@@ -249,19 +264,13 @@ fn map_chunk(class: Class) -> *mut u8 {
         return ptr::null_mut();
     }
     let mapped = mapped.cast::<u8>();
-    let before = mapped.align_offset(len);
-    let chunk = mapped.wrapping_add(before);
+    let before = mapped.align_offset(align);
+    let start = mapped.wrapping_add(before);
     unmap(mapped, before);
-    unmap(chunk.wrapping_add(len), len - before);
-    let advice = match class {
-        // Adjacent chunks merge into one mapping, which the kernel might otherwise back with huge
-        // pages.
-        Class::Small => libc::MADV_NOHUGEPAGE,
-        Class::Large => libc::MADV_HUGEPAGE,
-    };
+    unmap(start.wrapping_add(len), align - before);
     // SAFETY: this function owns the mapping. If the advice fails, only performance suffers.
-    unsafe { libc::madvise(chunk.cast(), len, advice) };
-    chunk
+    unsafe { libc::madvise(start.cast(), len, advice) };
+    start
 }
 
 /// Returns unused pages to the system.

@@ -63,7 +63,7 @@ fn startup_fails_if_any_shard_cannot_create_its_executor() {
     }
 }
 
-/// Starts eight shards with enough locked memory for the startup checks, but for the rings of only
+/// Starts 16 shards with enough locked memory for the startup checks, but for the rings of only
 /// a few shards. On some older kernels, rings need none.
 fn start_with_little_locked_memory(directory: &Path, io: &str) -> BrokerProcess {
     const CAP_IPC_LOCK: libc::c_ulong = 14;
@@ -82,7 +82,7 @@ fn start_with_little_locked_memory(directory: &Path, io: &str) -> BrokerProcess 
     };
     Launcher::new(env!("CARGO_BIN_EXE_millrace"))
         .data_dir(directory)
-        .args(["--cores=8", "--shard-pinned=false", "--num-partitions=8"])
+        .args(["--cores=16", "--shard-pinned=false", "--num-partitions=16"])
         .args(["--io", io])
         .ephemeral_ports()
         // SAFETY: the closure only makes system calls.
@@ -97,7 +97,7 @@ fn all_shards_serve_if_their_rings_exceed_the_locked_memory_limit() {
     assert_eq!(failure(&mut broker, "little locked memory"), None);
     let mut kafka = Kafka::connect(broker.wait_for_ready().kafka());
     kafka.topic("t");
-    for partition in 0..8 {
+    for partition in 0..16 {
         kafka.produce("t", partition, batch(&["kept"]));
         let fetched = records(&kafka.fetch("t", partition, 0));
         assert_eq!(fetched, [(0, "kept".to_owned())]);
@@ -118,4 +118,19 @@ fn an_explicit_io_uring_is_not_replaced_for_lack_of_locked_memory() {
     } else {
         assert!(broker.wait_for_ready().metrics().contains("io=\"uring\""));
     }
+}
+
+#[cfg(not(feature = "system-allocator"))]
+#[test]
+fn shards_pin_no_huge_page() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = Launcher::new(env!("CARGO_BIN_EXE_millrace"))
+        .data_dir(directory.path())
+        .args(["--cores=2", "--io=uring"])
+        .ephemeral_ports()
+        .start();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.id())).unwrap();
+    let pinned = status.lines().find_map(|line| line.strip_prefix("VmPin:"));
+    let kib = pinned.unwrap().split_whitespace().next().unwrap();
+    assert!(kib.parse::<u64>().unwrap() < 2048, "{kib} KiB");
 }

@@ -12,6 +12,9 @@ const SECCOMP_FIX: &str = "in a container: millrace check --seccomp >millrace-se
 /// Locked memory required by the executors' rings.
 const MIN_LOCKED_MEMORY: u64 = 512 << 10;
 
+/// Locked memory of one shard, on kernels that count rings as well as their buffers.
+const LOCKED_BY_SHARD: u64 = 324 << 10;
+
 /// The reason io_uring is unavailable, and the fix.
 struct UringUnavailable {
     problem: String,
@@ -28,6 +31,13 @@ pub fn runtime(config: &Config) -> Kind {
         Io::Auto if locked < MIN_LOCKED_MEMORY => Kind::Portable,
         Io::Auto => match millrace_runtime::probe() {
             Ok(()) => Kind::Uring,
+            // The memory is shared with other brokers, so the startup checks may have passed.
+            Err(UnavailableReason::Rejected(libc::ENOMEM)) => {
+                tracing::warn!(
+                    "no memory can be locked for an io_uring, so the broker runs without it and uses more CPU; raise the limit on locked memory (ulimit -l), or set io = portable"
+                );
+                Kind::Portable
+            }
             Err(_) => Kind::Portable,
         },
     }
@@ -35,7 +45,7 @@ pub fn runtime(config: &Config) -> Kind {
 
 pub(super) fn evaluate(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
     let Some(UringUnavailable { problem, fix }) = blocker(host) else {
-        return;
+        return findings.extend(rings_of_all_shards(host, config));
     };
     match config.io {
         Io::Portable => {}
@@ -48,6 +58,21 @@ pub(super) fn evaluate(host: &HostInfo, config: &Config, findings: &mut Vec<Find
             format!("{fix}; set io = portable to silence this warning"),
         )),
     }
+}
+
+/// This is only a warning, because older kernels need less and a capability lifts the limit.
+fn rings_of_all_shards(host: &HostInfo, config: &Config) -> Option<Finding> {
+    let shards = config.cores.shards(host.cores).get();
+    let (limit, needed) = (host.locked_memory.soft, u64::from(shards) * LOCKED_BY_SHARD);
+    let is_root = host.user.0 == 0;
+    (limit < needed && !is_root && config.io != Io::Portable).then(|| {
+        warning(
+            format!(
+                "only {limit} bytes of memory can be locked, and io_uring may need {needed} for {shards} shards"
+            ),
+            "raise the limit as `millrace tune --check` recommends, or set io = portable",
+        )
+    })
 }
 
 fn blocker(host: &HostInfo) -> Option<UringUnavailable> {
@@ -143,6 +168,23 @@ mod tests {
         let locked = findings_for(|host| host.locked_memory.soft = 64 << 10);
         let parts = ["65536 bytes", "ulimit -l", "LimitMEMLOCK"];
         assert_one(&locked, Severity::Warning, &parts);
+    }
+
+    #[test]
+    fn locked_memory_is_compared_with_the_number_of_shards() {
+        let findings = |cores, user, io| {
+            findings_with(Layers::default().flag("io", io).unwrap(), |host| {
+                host.locked_memory.soft = 8 << 20;
+                host.cores = cores;
+                host.user.0 = user;
+            })
+        };
+        for io in ["auto", "uring"] {
+            assert_one(&findings(26, 1000, io), Severity::Warning, &["26 shards"]);
+            assert_eq!(findings(25, 1000, io), []);
+            assert_eq!(findings(26, 0, io), []);
+        }
+        assert_eq!(findings(26, 1000, "portable"), []);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread::JoinHandle;
 
 use glommio::{
@@ -29,6 +30,16 @@ const GLOMMIO_THREADS: usize = 1;
 thread_local! {
     /// One task queue per class, if this module created the thread's executor.
     static QUEUES: Cell<Option<[TaskQueueHandle; 3]>> = const { Cell::new(None) };
+    static IS_CREATING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Returns whether this thread is creating an executor. During that time:
+/// - An allocator must keep I/O buffers out of huge pages. The executor registers its buffer with
+///   three rings, and each would count the whole page against the locked-memory limit.
+/// - A panic is caught and becomes an error, so a panic hook need not print it.
+#[must_use]
+pub fn is_creating_executor() -> bool {
+    IS_CREATING.get()
 }
 
 fn create(core: Option<usize>) -> io::Result<LocalExecutor> {
@@ -38,7 +49,13 @@ fn create(core: Option<usize>) -> io::Result<LocalExecutor> {
             .blocking_thread_pool_placement(PoolPlacement::Unbound(GLOMMIO_THREADS))
             .io_memory(IO_MEMORY)
             .ring_depth(RING_DEPTH);
-        builder.make().map_err(|error| match error {
+        IS_CREATING.set(true);
+        // glommio panics if it cannot create the ring with which it probes the kernel, and again
+        // in every later attempt of this process.
+        let executor = catch_unwind(AssertUnwindSafe(|| builder.make()));
+        IS_CREATING.set(false);
+        let executor = executor.map_err(|_| io::Error::other("its executor cannot be created"))?;
+        executor.map_err(|error| match error {
             GlommioError::IoError(error) => error,
             error => io::Error::other(error.to_string()),
         })

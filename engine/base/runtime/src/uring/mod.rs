@@ -50,6 +50,7 @@ use task_waker::ReadyTasks;
 use wake_ups::WakeUps;
 
 pub(crate) use driver::start as start_driver;
+pub use executor::is_creating_executor;
 pub(crate) use executor::{is_own_executor, run, start};
 pub(crate) use task::{Task, spawn};
 pub use wake_ups::wake_batch;
