@@ -189,6 +189,14 @@ impl BrokerProcess {
         address.parse().unwrap()
     }
 
+    /// Returns a size from the process's status file, such as `VmHWM:`.
+    pub fn status_kib(&self, field: &str) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).unwrap();
+        let value = status.lines().find_map(|line| line.strip_prefix(field));
+        let kib = value.unwrap().split_whitespace().next().unwrap();
+        kib.parse().unwrap()
+    }
+
     /// Returns standard output so far.
     pub fn stdout(&self) -> String {
         contents(&self.stdout)

@@ -55,13 +55,6 @@ fn shards(broker: &BrokerProcess) -> usize {
     numbers.max().map_or(0, |last: usize| last + 1)
 }
 
-fn peak_memory_mib(broker: &BrokerProcess) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", broker.id())).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    let kib = peak.unwrap().split_whitespace().next().unwrap();
-    kib.parse::<u64>().unwrap() >> 10
-}
-
 #[test]
 fn insufficient_memory_fails_startup_with_a_reason() {
     for (mib, settings, reason) in [
@@ -122,7 +115,7 @@ fn many_producers_and_consumers_stay_within_the_limit() {
             });
         }
     });
-    let peak = peak_memory_mib(&broker);
+    let peak = broker.status_kib("VmHWM:") >> 10;
     assert!(peak < LIMIT_MIB, "{peak} MiB");
 }
 
@@ -143,6 +136,6 @@ async fn a_native_consumer_of_many_partitions_stays_within_the_limit() {
     options.stream_window_bytes = 256 << 10;
     let client = Client::connect(options).await.unwrap();
     assert_eq!(consume_all(&client, "t").await.len(), 200);
-    let peak = peak_memory_mib(&broker);
+    let peak = broker.status_kib("VmHWM:") >> 10;
     assert!(peak < LIMIT_MIB, "{peak} MiB");
 }

@@ -129,8 +129,6 @@ fn shards_pin_no_huge_page() {
         .args(["--cores=2", "--io=uring"])
         .ephemeral_ports()
         .start();
-    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.id())).unwrap();
-    let pinned = status.lines().find_map(|line| line.strip_prefix("VmPin:"));
-    let kib = pinned.unwrap().split_whitespace().next().unwrap();
-    assert!(kib.parse::<u64>().unwrap() < 2048, "{kib} KiB");
+    let kib = broker.status_kib("VmPin:");
+    assert!(kib < 2048, "{kib} KiB");
 }

@@ -35,20 +35,12 @@ fn cluster_with_records(len: usize) -> Cluster {
     for _ in 0..RECORDS {
         cluster.run(1, "produce orders", &"x".repeat(len)).unwrap();
     }
-    wait_until_healthy(&cluster);
+    cluster.wait_until_healthy();
     cluster
 }
 
-fn wait_until_healthy(cluster: &Cluster) {
-    for broker in 1..=3 {
-        eventually("a healthy cluster", || {
-            cluster.run(broker, "cluster health", "").ok()
-        });
-    }
-}
-
 fn check_records(cluster: &Cluster) {
-    wait_until_healthy(cluster);
+    cluster.wait_until_healthy();
     cluster.run(2, "produce orders", "last").unwrap();
     let records = cluster.run(3, "consume orders", "").unwrap();
     assert_eq!(records.lines().count(), RECORDS + 1);
@@ -98,7 +90,7 @@ fn a_recovered_cluster_takes_its_object_store_over() {
     cluster.run(1, &recover, "").unwrap();
     cluster.start_missing();
     upload(&cluster, "after-recovery");
-    wait_until_healthy(&cluster);
+    cluster.wait_until_healthy();
     let records = cluster.run(1, "consume orders", "").unwrap();
     assert!(records.contains("without-the-survivor"), "{records}");
     let owner = fs::read_to_string(store.path().join("store")).unwrap();
@@ -132,7 +124,7 @@ fn verify_repairs_another_batch_on_each_replica() {
         fs::write(&segment, bytes).unwrap();
     }
     cluster.start_missing();
-    wait_until_healthy(&cluster);
+    cluster.wait_until_healthy();
     cluster.run(1, "cluster verify", "").unwrap();
     for broker in 1..=3 {
         assert_eq!(
@@ -173,7 +165,7 @@ fn verify_reports_a_valid_batch_that_differs_between_replicas() {
     first.copy_from_slice(&header.seal(seed));
     fs::write(&segment, bytes).unwrap();
     cluster.start_missing();
-    wait_until_healthy(&cluster);
+    cluster.wait_until_healthy();
     let error = cluster.run(1, "cluster verify", "").unwrap_err();
     assert!(error.contains("differ between replicas"), "{error}");
 }
@@ -282,7 +274,7 @@ fn records_that_an_unclean_election_drops_are_exported_and_purged() {
     });
     cluster.run(2, "produce orders", "c").unwrap();
     cluster.signal(1, "-CONT");
-    wait_until_healthy(&cluster);
+    cluster.wait_until_healthy();
     cluster.stop(1);
     let list = format!("log set-aside {}", data_dir(&cluster, 1).display());
     let set_aside = |extra_args: &str| -> Value {
@@ -300,7 +292,7 @@ fn records_that_an_unclean_election_drops_are_exported_and_purged() {
     set_aside(&format!(" --purge {entry}"));
     assert_eq!(set_aside("").to_string(), "[]");
     cluster.start_missing();
-    wait_until_healthy(&cluster);
+    cluster.wait_until_healthy();
     assert_eq!(
         cluster
             .run(1, "consume orders", "")

@@ -168,6 +168,15 @@ impl Cluster {
         });
     }
 
+    /// Waits until every broker reports a healthy cluster.
+    pub(crate) fn wait_until_healthy(&self) {
+        for broker in 1..=3 {
+            eventually("a healthy cluster", || {
+                self.run(broker, "cluster health", "").ok()
+            });
+        }
+    }
+
     /// Kills all brokers before any can react.
     pub(crate) fn kill_all(&self) {
         (1..=self.brokers.len()).for_each(|it| self.signal(it, "-STOP"));

@@ -91,9 +91,7 @@ fn a_rolling_ca_replacement_rejects_no_connection() {
             // This broker connects to one broker of each CA.
             cluster.restart(2);
             // Until it is in sync again, the next restart would leave too few replicas.
-            eventually("a healthy cluster", || {
-                cluster.run(1, "cluster health", "").ok()
-            });
+            cluster.wait_until_healthy();
         }
     }
     trust(&cluster, &ca.file());
