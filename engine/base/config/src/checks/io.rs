@@ -25,16 +25,19 @@ struct UringUnavailable {
 #[must_use]
 pub fn runtime(config: &Config) -> Kind {
     let locked = host_info::resource_limit(libc::RLIMIT_MEMLOCK).soft;
+    let probe = || match locked < MIN_LOCKED_MEMORY {
+        true => Err(UnavailableReason::Rejected(libc::ENOMEM)),
+        false => millrace_runtime::probe(),
+    };
     match config.io {
         Io::Uring => Kind::Uring,
         Io::Portable => Kind::Portable,
-        Io::Auto if locked < MIN_LOCKED_MEMORY => Kind::Portable,
-        Io::Auto => match millrace_runtime::probe() {
+        Io::Auto => match probe() {
             Ok(()) => Kind::Uring,
-            // The memory is shared with other brokers, so the startup checks may have passed.
+            // The startup checks may not have run, or another broker may have taken the memory since.
             Err(UnavailableReason::Rejected(libc::ENOMEM)) => {
                 tracing::warn!(
-                    "no memory can be locked for an io_uring, so the broker runs without it and uses more CPU; raise the limit on locked memory (ulimit -l), or set io = portable"
+                    "too little memory can be locked for an io_uring, so the broker runs without it and uses more CPU; raise the limit on locked memory (ulimit -l), or set io = portable"
                 );
                 Kind::Portable
             }
