@@ -44,7 +44,7 @@ impl Threads {
                 tracing::warn!(
                     shards = shards.len(),
                     %reason,
-                    "cannot create an io_uring for every shard, so the broker runs without it and uses more CPU; raise the limit on locked memory as `millrace tune --check` recommends, or set io = portable"
+                    "cannot create an io_uring for every shard, so the broker runs without it and uses more CPU; check the limits on open files, locked memory and threads (ulimit -a), or set io = portable"
                 );
                 senders
             }

@@ -86,8 +86,8 @@ pub(super) const REPAIR_ADVICE: &str = "restore it from a copy, or move the fold
 /// A metadata log failure.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataLogError {
-    /// The disk is full. The write can be retried once space is available.
-    #[error("no space is left in the metadata directory")]
+    /// The disk is full or too many files are open. The write can be retried later.
+    #[error("no space is left in the metadata directory, or too many files are open (ulimit -n)")]
     Full,
     /// The stored data is inconsistent or corrupt.
     #[error("the metadata directory is damaged: {0}; {advice}", advice = REPAIR_ADVICE)]

@@ -30,6 +30,8 @@ pub struct HostInfo {
     pub io_uring_disabled: Option<u64>,
     /// The limit on locked memory, in bytes.
     pub locked_memory: RLimit,
+    /// Whether `CAP_IPC_LOCK` lifts that limit. Root in a container usually lacks it.
+    pub has_ipc_lock: bool,
     /// The limit on open files.
     pub open_files: RLimit,
     /// The effective user and group IDs.
@@ -114,6 +116,8 @@ impl HostInfo {
             io_uring: millrace_runtime::probe().err(),
             io_uring_disabled: sysctl("/proc/sys/kernel/io_uring_disabled"),
             locked_memory: resource_limit(libc::RLIMIT_MEMLOCK),
+            has_ipc_lock: std::fs::read_to_string("/proc/self/status")
+                .is_ok_and(|status| has_ipc_lock(&status)),
             open_files: resource_limit(libc::RLIMIT_NOFILE),
             user: user(),
             state_directory: state_directory(),
@@ -167,6 +171,14 @@ pub(super) fn resource_limit(resource: libc::__rlimit_resource_t) -> RLimit {
         soft: limit.rlim_cur,
         hard: limit.rlim_max,
     }
+}
+
+/// Looks for `CAP_IPC_LOCK` among the effective capabilities in a process's status file.
+pub(super) fn has_ipc_lock(status: &str) -> bool {
+    const CAP_IPC_LOCK: u32 = 14;
+    let mask = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask & (1 << CAP_IPC_LOCK) != 0)
 }
 
 fn available_cores() -> usize {

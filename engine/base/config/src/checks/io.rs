@@ -67,8 +67,7 @@ pub(super) fn evaluate(host: &HostInfo, config: &Config, findings: &mut Vec<Find
 fn rings_of_all_shards(host: &HostInfo, config: &Config) -> Option<Finding> {
     let shards = config.cores.shards(host.cores).get();
     let (limit, needed) = (host.locked_memory.soft, u64::from(shards) * LOCKED_BY_SHARD);
-    let is_root = host.user.0 == 0;
-    (limit < needed && !is_root && config.io != Io::Portable).then(|| {
+    (limit < needed && !host.has_ipc_lock && config.io != Io::Portable).then(|| {
         warning(
             format!(
                 "only {limit} bytes of memory can be locked, and io_uring may need {needed} for {shards} shards"
@@ -175,19 +174,26 @@ mod tests {
 
     #[test]
     fn locked_memory_is_compared_with_the_number_of_shards() {
-        let findings = |cores, user, io| {
+        let findings = |cores, capabilities, io| {
             findings_with(Layers::default().flag("io", io).unwrap(), |host| {
                 host.locked_memory.soft = 8 << 20;
                 host.cores = cores;
-                host.user.0 = user;
+                host.has_ipc_lock = host_info::has_ipc_lock(&format!("CapEff:\t{capabilities}\n"));
             })
         };
+        let (user, root_in_container, root) = ("0", "00000000a80425fb", "000001ffffffffff");
         for io in ["auto", "uring"] {
-            assert_one(&findings(26, 1000, io), Severity::Warning, &["26 shards"]);
-            assert_eq!(findings(25, 1000, io), []);
-            assert_eq!(findings(26, 0, io), []);
+            for limited in [user, root_in_container] {
+                assert_one(
+                    &findings(26, limited, io),
+                    Severity::Warning,
+                    &["26 shards"],
+                );
+                assert_eq!(findings(25, limited, io), []);
+            }
+            assert_eq!(findings(26, root, io), []);
         }
-        assert_eq!(findings(26, 1000, "portable"), []);
+        assert_eq!(findings(26, user, "portable"), []);
     }
 
     #[test]

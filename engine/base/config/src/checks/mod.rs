@@ -288,6 +288,7 @@ mod tests {
             io_uring: None,
             io_uring_disabled: Some(0),
             locked_memory: unlimited,
+            has_ipc_lock: false,
             open_files: unlimited,
             user: (65_532, 65_532),
             state_directory: None,
