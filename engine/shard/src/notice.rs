@@ -8,20 +8,18 @@ use std::task::{Context, Poll, Waker};
 
 use slab::Slab;
 
-/// Wakes all waiting tasks on each notification.
+/// Wakes all waiting tasks on each notification, in the order in which they began to wait.
 #[derive(Debug, Default)]
 pub struct Notify {
     generation: Cell<u64>,
-    waiters: RefCell<Slab<Waker>>,
+    waiters: RefCell<Waiters>,
 }
 
 impl Notify {
     /// Wakes all current waiters.
     pub fn notify(&self) {
         self.notify_without_waking();
-        for (_, waiter) in self.waiters.borrow().iter() {
-            waiter.wake_by_ref();
-        }
+        self.waiters.borrow().wake_all();
     }
 
     /// Lets all current waiters resolve when they are next polled.
@@ -42,17 +40,71 @@ impl Notify {
     #[inline]
     fn is_parked(&self, slot: usize, waker: &Waker) -> bool {
         let waiters = self.waiters.borrow();
-        waiters.get(slot).is_some_and(|it| it.will_wake(waker))
+        waiters.slots[slot].waker.will_wake(waker)
     }
 
     #[inline(never)]
     fn park(&self, slot: Option<usize>, waker: &Waker) -> usize {
         let mut waiters = self.waiters.borrow_mut();
         let Some(slot) = slot else {
-            return waiters.insert(waker.clone());
+            return waiters.push(waker.clone());
         };
-        waiters[slot].clone_from(waker);
+        waiters.slots[slot].waker.clone_from(waker);
         slot
+    }
+}
+
+/// A circular list of wakers, from which any can be removed in constant time. The order of the
+/// slots is not that of arrival, because a slab reuses the most recently freed slot first.
+#[derive(Debug, Default)]
+struct Waiters {
+    slots: Slab<Waiter>,
+    /// The slot of the oldest waiter, if there is one.
+    first: usize,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    waker: Waker,
+    previous: usize,
+    next: usize,
+}
+
+impl Waiters {
+    fn push(&mut self, waker: Waker) -> usize {
+        let slot = self.slots.vacant_key();
+        let (previous, next) = match self.slots.is_empty() {
+            true => (slot, slot),
+            false => (self.slots[self.first].previous, self.first),
+        };
+        self.slots.insert(Waiter {
+            waker,
+            previous,
+            next,
+        });
+        self.slots[previous].next = slot;
+        self.slots[next].previous = slot;
+        self.first = next;
+        slot
+    }
+
+    fn remove(&mut self, slot: usize) {
+        let Waiter { previous, next, .. } = self.slots[slot];
+        self.slots[previous].next = next;
+        self.slots[next].previous = previous;
+        if self.first == slot {
+            self.first = next;
+        }
+        self.slots.remove(slot);
+    }
+
+    fn wake_all(&self) {
+        let mut slot = self.first;
+        for _ in 0..self.slots.len() {
+            let waiter = &self.slots[slot];
+            waiter.waker.wake_by_ref();
+            slot = waiter.next;
+        }
     }
 }
 
@@ -150,6 +202,9 @@ impl<T: Copy> Signal<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex};
+    use std::task::Wake;
+
     use super::*;
     use futures_lite::future::{block_on, or, poll_once, ready};
 
@@ -172,7 +227,34 @@ mod tests {
         for _ in 0..1_000 {
             block_on(or(notify.notified(), ready(())));
         }
-        assert!(notify.waiters.borrow().len() <= 1);
+        assert!(notify.waiters.borrow().slots.len() <= 1);
+    }
+
+    #[test]
+    fn waiters_are_woken_in_arrival_order_after_any_cancellations() {
+        struct Recorder(usize, Arc<Mutex<Vec<usize>>>);
+        impl Wake for Recorder {
+            fn wake(self: Arc<Self>) {
+                self.1.lock().unwrap().push(self.0);
+            }
+        }
+        const FIRST_WAITERS: usize = 6;
+        for cancelled in 0..1_u32 << FIRST_WAITERS {
+            let (notify, woken) = (Notify::default(), Arc::default());
+            let wait = |id| {
+                let waker = Waker::from(Arc::new(Recorder(id, Arc::clone(&woken))));
+                let mut notified = notify.notified();
+                let polled = Pin::new(&mut notified).poll(&mut Context::from_waker(&waker));
+                assert!(polled.is_pending());
+                (id, notified)
+            };
+            let mut waiting: Vec<_> = (0..FIRST_WAITERS).map(wait).collect();
+            waiting.retain(|(id, _)| cancelled & (1 << id) == 0);
+            waiting.extend((FIRST_WAITERS..2 * FIRST_WAITERS).map(wait));
+            notify.notify();
+            let expected: Vec<_> = waiting.iter().map(|(id, _)| *id).collect();
+            assert_eq!(*woken.lock().unwrap(), expected);
+        }
     }
 
     #[test]
