@@ -14,6 +14,7 @@ mod forwarding;
 mod http;
 mod logins;
 mod observe;
+mod order;
 mod peer_connections;
 mod peers;
 mod permissions;

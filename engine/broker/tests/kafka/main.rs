@@ -30,6 +30,7 @@ mod metrics;
 mod min_bytes;
 mod native;
 mod offsets;
+mod order;
 mod permissions;
 mod produce;
 mod producer_state;

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `machine` | the interface of a coordinator state machine |
 //! | `topic` | the coordinator topics, and the mapping of names to partitions |
+//! | `turns` | keeps the requests for a coordinator in arrival order |
 //! | `load` | replays a log into a machine |
 //! | `coordinator` | feeds the machine and carries out its effects |
 //! | `log` | appends and their results |
@@ -34,6 +35,7 @@ mod machine;
 mod response;
 mod topic;
 pub mod transactions;
+mod turns;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -56,6 +58,7 @@ use coordinator::Coordinator;
 use load::LoadReason;
 use machine::Machine;
 use topic::KnownTopic;
+use turns::{Turn, Turns};
 
 /// How long a request waits for its coordinator to load. Well below client timeouts, so that
 /// clients get an error saying that loading is in progress.
@@ -83,6 +86,7 @@ pub struct Coordinators<M: Machine> {
     slots: RefCell<BTreeMap<LogId, Slot<M>>>,
     /// The time of each coordinator's last failed write, and the reload delay used.
     failures: RefCell<BTreeMap<LogId, (Instant, Duration)>>,
+    turns: RefCell<BTreeMap<LogId, Rc<Turns>>>,
     /// Notified when a slot leaves [`Slot::Loading`].
     changed: Notify,
     /// Raised once every coordinator whose log has a directory has a slot.
@@ -113,6 +117,7 @@ impl<M: Machine> Default for Coordinators<M> {
         Self {
             slots: RefCell::default(),
             failures: RefCell::default(),
+            turns: RefCell::default(),
             changed: Notify::default(),
             all_discovered: Signal::default(),
             shared: M::Shared::default(),
@@ -177,15 +182,37 @@ impl<M: Machine> Coordinators<M> {
         loaded.collect()
     }
 
+    /// Takes the last place among the requests for a coordinator.
+    fn take_turn(&self, log: LogId) -> Turn {
+        self.turns.borrow_mut().entry(log).or_default().take()
+    }
+
     /// Returns the coordinator, loading it if necessary.
     async fn get_or_load(
         &self,
         shard: &Rc<Shard>,
         log: LogId,
     ) -> Result<Rc<Coordinator<M>>, Rejection> {
-        if let Some(Slot::Loaded(coordinator)) = self.slots.borrow().get(&log) {
+        self.get_in_turn(shard, log, self.take_turn(log)).await
+    }
+
+    /// Like `get_or_load`, for a request that has already taken its turn. The caller must pass the
+    /// request to the coordinator before it yields.
+    async fn get_in_turn(
+        &self,
+        shard: &Rc<Shard>,
+        log: LogId,
+        turn: Turn,
+    ) -> Result<Rc<Coordinator<M>>, Rejection> {
+        if let Some(Slot::Loaded(coordinator)) = self.slots.borrow().get(&log)
+            && turn.has_come()
+        {
             return Ok(Rc::clone(coordinator));
         }
+        let loaded = async {
+            turn.wait().await;
+            self.wait_until_loaded(shard, log).await
+        };
         let timed_out = async {
             sleep(LOAD_WAIT).await;
             let message = format!(
@@ -197,7 +224,7 @@ impl<M: Machine> Coordinators<M> {
                 message,
             ))
         };
-        or(self.wait_until_loaded(shard, log), timed_out).await
+        or(loaded, timed_out).await
     }
 
     async fn wait_until_loaded(

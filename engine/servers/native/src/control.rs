@@ -35,6 +35,7 @@ use super::connections::NativeConnection;
 use super::consume::position;
 use super::groups;
 use super::metadata;
+use super::order::Place;
 use super::stream::{AbortReason, finish, reject, reset};
 use super::transactions;
 
@@ -44,12 +45,15 @@ pub(super) async fn serve(
     caller: Caller<'_>,
     connection: &NativeConnection,
     request: Request,
+    place: Option<Place>,
     send: SendStream,
 ) {
     let response = match caller.broker().and_then(|_| legacy::decode(&request)) {
         Some(request) => super::peers::respond(&shard, &caller, request).await,
         None => handle_request(&shard, &caller, connection, request).await,
     };
+    // A client that does not read this response must not delay its later requests.
+    drop(place);
     respond(&shard, response, send).await;
 }
 

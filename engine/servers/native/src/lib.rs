@@ -8,6 +8,7 @@
 
 mod access;
 mod callers;
+mod claims;
 mod cluster;
 mod connections;
 mod consume;
@@ -18,6 +19,7 @@ mod frames;
 mod groups;
 mod login;
 mod metadata;
+mod order;
 mod packet_loss;
 mod peers;
 mod produce;
@@ -50,6 +52,7 @@ use millrace_wire::{
 
 use callers::{CallerState, StreamPermission};
 use connections::NativeConnection;
+use order::{Place, RequestOrder};
 use quotas::{Direction, QuotaMeter};
 use stream::{AbortReason, ConnectionBudgets, Incoming, Opening, OpeningError, reject, reset};
 use stream_limit::StreamLimit;
@@ -89,6 +92,7 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
     let state = shard
         .service::<NativeConnections>()
         .add(&connection, authenticated_broker);
+    let order = Rc::<RequestOrder>::default();
     while let Ok((send, recv)) = connection.accept_bi().await {
         if shard.draining().raised().is_some() {
             reject_early(send, recv, ErrorCode::NotLeaderOrFollower);
@@ -103,11 +107,13 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
         }
         let stream_guard = stream_limit.count_stream(&connection);
         state.on_stream_opened();
+        // A broker forwards the requests of many clients, and orders its own.
+        let place = authenticated_broker.is_none().then(|| order.enter());
         let state = Rc::clone(&state);
         let (serving_shard, budgets) = (Rc::clone(&shard), budgets.clone());
         shard.spawn_session(async move {
             let _stream_guard = stream_guard;
-            serve_stream(serving_shard, &state, send, recv, budgets).await;
+            serve_stream(serving_shard, &state, place, send, recv, budgets).await;
             state.on_stream_closed();
         });
     }
@@ -127,6 +133,7 @@ fn reject_early(mut send: SendStream, mut recv: RecvStream, code: ErrorCode) {
 async fn serve_stream(
     shard: Rc<Shard>,
     connection: &NativeConnection,
+    mut place: Option<Place>,
     mut send: SendStream,
     recv: RecvStream,
     budgets: ConnectionBudgets,
@@ -146,8 +153,12 @@ async fn serve_stream(
     connection.on_opening_finished();
     let opened = match opened {
         Ok(opened) => opened,
-        Err(error) => return fail(error, &mut incoming, &mut send).await,
+        Err(error) => {
+            drop(place);
+            return fail(error, &mut incoming, &mut send).await;
+        }
     };
+    place.take_if(|_| !matches!(opened, Opened::Control(_)));
     if opened.needs_current_metadata()
         && let Err(rejection) = match connection.broker() {
             Some(_) => shard.check_joined(),
@@ -156,6 +167,10 @@ async fn serve_stream(
     {
         incoming.stop(rejection.code);
         return reject(&mut send, rejection).await;
+    }
+    if let (Some(place), Opened::Control((request, _))) = (&mut place, &opened) {
+        let (mode, claims) = claims::of(&shard, request);
+        place.wait_for_turn(mode, claims).await;
     }
     // Look up permissions only now: they may be revoked while the opening message is awaited.
     let state = CallerState::of(&shard, connection);
@@ -182,7 +197,7 @@ async fn serve_stream(
             }
             (request, _) => {
                 connection.record_request(&request);
-                let responding = control::serve(shard, caller, connection, request, send);
+                let responding = control::serve(shard, caller, connection, request, place, send);
                 named(Work::Control, Box::pin(responding)).await;
             }
         },

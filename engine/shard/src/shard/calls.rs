@@ -47,8 +47,9 @@ impl Shard {
         })
     }
 
-    /// Runs `work` on a shard, possibly this one, and returns its result. Calls from one task to
-    /// one shard start in the order in which they were first polled.
+    /// Runs `work` on a shard, possibly this one, and returns its result. For calls from one
+    /// shard to another, `work` is called in the order in which they were first polled. The
+    /// futures that it returns run in any order.
     pub async fn on<T, F>(
         self: &Rc<Self>,
         shard: ShardId,

@@ -1,16 +1,20 @@
-//! Commits a group's offsets sequentially and reads back the committed offset.
+//! Pipelines commits of a group's offsets and reads back the committed offset.
 
 use std::time::Duration;
 
+use millrace_kafka::OffsetCommitRequest;
 use millrace_model::ErrorCode;
 use millrace_runtime::{random, sleep};
 
-use super::client::{CoordinatorType, Link, pause};
+use super::client::{CoordinatorType, Link, RESPONSE_TIMEOUT, pause};
 use super::context::{ClientContext, TOPIC};
 use super::requests;
 
 pub(super) const OFFSET_COMMIT: i16 = 7;
 pub(super) const OFFSET_FETCH: i16 = 7;
+
+/// The most commits in flight.
+const MAX_PIPELINED: u64 = 4;
 
 /// A client that commits increasing offsets and checks what the coordinator returns.
 pub(super) struct Committer {
@@ -61,20 +65,33 @@ impl Committer {
                 pause().await;
                 return false;
             }
-            ledger.record_commit(&self.group, *next, false);
-            let request = requests::offset_commit(&self.group, TOPIC, [0], *next);
-            let Some(commit_response) = link.call(OFFSET_COMMIT, request).await else {
+            if self.commit_pipelined(&mut link, next).await.is_none() {
+                pause().await;
                 return false;
-            };
-            match ErrorCode::from_i16(commit_response.topics[0].partitions[0].error_code) {
-                ErrorCode::None => ledger.record_commit(&self.group, *next, true),
-                _ => {
-                    pause().await;
-                    return false;
-                }
             }
-            *next += 1;
             sleep(Duration::from_millis(random() % 60)).await;
         }
+    }
+
+    /// Sends rising commits without waiting for their responses. After a failure, the next attempt
+    /// continues with the last one.
+    async fn commit_pipelined(&self, link: &mut Link, next: &mut i64) -> Option<()> {
+        let ledger = &self.context.ledger;
+        let offsets = *next..=*next + (random() % MAX_PIPELINED).cast_signed();
+        *next = *offsets.end();
+        for offset in offsets.clone() {
+            ledger.record_commit(&self.group, offset, false);
+            let request = requests::offset_commit(&self.group, TOPIC, [0], offset);
+            link.send(OFFSET_COMMIT, &request.into()).await?;
+        }
+        let mut has_failed = false;
+        for offset in offsets {
+            let response = link.receive::<OffsetCommitRequest>(OFFSET_COMMIT, RESPONSE_TIMEOUT);
+            match ErrorCode::from_i16(response.await.ok()?.topics[0].partitions[0].error_code) {
+                ErrorCode::None => ledger.record_commit(&self.group, offset, true),
+                _ => has_failed = true,
+            }
+        }
+        (!has_failed).then(|| *next += 1)
     }
 }

@@ -60,7 +60,10 @@ pub(crate) fn positions(shard: &Shard) -> Vec<CoordinatorPosition> {
 
 /// Returns the offsets of a coordinator on this shard, ordered by group.
 pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBackup>, Rejection> {
-    let send = |request| handle_locally(shard, log, Client::default(), request, None);
+    let send = |request| {
+        let turn = shard.coordinators::<GroupMachine>().take_turn(log);
+        handle_locally(shard, log, turn, Client::default(), request, None)
+    };
     let listed = match send(Request::List).await {
         Response::Listed(listed) => listed,
         other => return Err(rejection(other)),

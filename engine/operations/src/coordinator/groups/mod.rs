@@ -43,6 +43,7 @@ use super::machine::{Counters, Effect, Machine, ReplayEntry, ShellEvent};
 use super::response::ResponseFuture;
 use super::topic::{CoordinatorTopic, Layout};
 use super::transactions::{InTransaction, admit, rejection_of as refusal_of_transaction};
+use super::turns::Turn;
 use super::{Coordinators, ShardCoordinators, all_local, code_of};
 pub(crate) use report::commits;
 pub use report::report;
@@ -295,6 +296,12 @@ impl<'a> Groups<'a> {
         Self { shard }
     }
 
+    /// Returns whether commits reach their coordinator in the order in which [`Groups::call`] is
+    /// first polled for them. They do not while `__consumer_offsets` has yet to be created.
+    pub fn keeps_order(self) -> bool {
+        GroupMachine::TOPIC.find(self.shard).is_some()
+    }
+
     /// Sends a request to its group's coordinator, or a listing to all coordinators. Dropping the
     /// future withdraws the request.
     pub async fn call(self, client: Client, request: Request) -> Response {
@@ -346,17 +353,21 @@ impl<'a> Groups<'a> {
         };
         let owner = self.shard.owner(log);
         if owner == self.shard.id() {
-            return handle_locally(self.shard, log, client, request, released).await;
+            let turn = self.shard.coordinators::<GroupMachine>().take_turn(log);
+            return handle_locally(self.shard, log, turn, client, request, released).await;
         }
         // Never carries a message. It disconnects when the requester goes away.
         let (alive, caller_alive) = flume::bounded::<Infallible>(0);
-        let query = async move |owner: Rc<Shard>| {
-            let lookup = handle_locally(&owner, log, client, request, released);
-            let caller_dropped = async {
-                let _ = across(caller_alive.recv_async()).await;
-                not_coordinator()
-            };
-            or(lookup, caller_dropped).await
+        let query = move |owner: Rc<Shard>| {
+            let turn = owner.coordinators::<GroupMachine>().take_turn(log);
+            async move {
+                let lookup = handle_locally(&owner, log, turn, client, request, released);
+                let caller_dropped = async {
+                    let _ = across(caller_alive.recv_async()).await;
+                    not_coordinator()
+                };
+                or(lookup, caller_dropped).await
+            }
         };
         let lookup = self.shard.on(owner, query).await;
         drop(alive);
@@ -466,15 +477,13 @@ struct ReleaseSignal;
 async fn handle_locally(
     shard: &Rc<Shard>,
     log: LogId,
+    turn: Turn,
     client: Client,
     request: Request,
     released: Option<flume::Receiver<ReleaseSignal>>,
 ) -> Response {
-    let coordinator = match shard
-        .coordinators::<GroupMachine>()
-        .get_or_load(shard, log)
-        .await
-    {
+    let coordinators = shard.coordinators::<GroupMachine>();
+    let coordinator = match coordinators.get_in_turn(shard, log, turn).await {
         Ok(coordinator) => coordinator,
         Err(rejection) => return failed(rejection),
     };

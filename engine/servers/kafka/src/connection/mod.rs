@@ -1,5 +1,5 @@
-//! A Kafka connection: reads requests, handles them concurrently, and writes the responses in
-//! request order.
+//! A Kafka connection: reads requests, serves them in order, and writes the responses in the same
+//! order. Consecutive Produce requests and offset commits are pipelined: see `order`.
 //!
 //! Two halves run concurrently in one task. The *reader* splits frames, decodes them and starts
 //! each request; a request that does not complete at once continues in its own task. The *writer*
@@ -7,9 +7,8 @@
 //! Produce and Fetch requests wait in the connection's task instead: see `producing` and `fetching`.
 //!
 //! **Bounds.** At most [`MAX_IN_FLIGHT`] requests are in flight. At most one Fetch has an unwritten
-//! response, because the response holds log pages; on a second Fetch the reader waits, as Kafka
-//! does after every request. A client that stops reading responses or sending a request is
-//! disconnected only when the shard needs its memory: see [`millrace_shard::stall`].
+//! response, because the response holds log pages. A client that stops reading responses or
+//! sending a request is disconnected only when the shard needs its memory: see [`millrace_shard::stall`].
 //!
 //! A connection moves to the shard that owns the partitions its client uses: see `handoff`.
 //!
@@ -23,6 +22,7 @@ mod fetching;
 mod frames;
 mod handoff;
 mod login;
+mod order;
 mod produce_buffers;
 mod producing;
 mod stats;
@@ -67,6 +67,7 @@ pub(crate) use frames::Memory;
 use frames::{Frame, Frames, ReadEnd};
 pub(crate) use handoff::{Handoff, MovingConnection};
 pub(super) use login::{unexpected_authentication, unexpected_handshake};
+use order::Pipeline;
 pub(crate) use produce_buffers::ProduceBuffers;
 use producing::ProduceTable;
 pub(crate) use stats::list_connections;
@@ -100,6 +101,8 @@ pub(super) struct Connection {
     responses: Lane<EncodedResponse>,
     producing: ProduceTable,
     in_flight: Cell<usize>,
+    /// What the requests in flight have in common.
+    pipeline: RefCell<Pipeline>,
     /// Fetch requests whose response is not yet written.
     fetches: Cell<usize>,
     /// Bytes of unwritten responses.
@@ -176,6 +179,7 @@ impl Connection {
             responses: Lane::new(MAX_IN_FLIGHT),
             producing: ProduceTable::default(),
             in_flight: Cell::new(0),
+            pipeline: RefCell::default(),
             fetches: Cell::new(0),
             unwritten: Cell::new(0),
             unwritten_memory: RefCell::new(shard.responses().empty_permit()),
@@ -253,11 +257,12 @@ impl Connection {
         let reading = async {
             loop {
                 self.wait_for_capacity().await;
-                let frame = match self.wait_until_unmuted(&mut frames).await {
-                    Ok(()) => self.next_frame(&mut frames).await,
-                    Err(end) => Err(end),
+                let frame = async {
+                    self.wait_until_unmuted(&mut frames).await?;
+                    self.wait_for_turn(&mut frames).await?;
+                    self.next_frame(&mut frames).await
                 };
-                match frame {
+                match frame.await {
                     Ok(Some(frame)) => match self.start_request(frame, fetch).await {
                         ControlFlow::Continue(()) => {}
                         ControlFlow::Break(StopReason::Close) => return AfterReading::Close,
@@ -405,7 +410,6 @@ impl Connection {
         let (header, request) = match large::decode(bytes).await {
             Decoded::Request(header, request) => (header, request),
             Decoded::Response(correlation_id, response, version) => {
-                self.arrivals.record_non_fetch();
                 return self.respond_immediately(version, correlation_id, &response);
             }
             Decoded::Rejected(error) => {
@@ -415,6 +419,7 @@ impl Connection {
                 return ControlFlow::Break(StopReason::Close);
             }
         };
+        self.join_pipeline(&request).await;
         if let Some(frame) = frame_copy
             && let Some(target) =
                 handoff::target_shard(&self.shard, &self.handoff.borrow(), &request)
@@ -432,10 +437,6 @@ impl Connection {
             .stats
             .record_request(client_id, &request, received_at);
         let is_fetch = returns_records(header.api);
-        match header.api == ApiKey::Fetch {
-            true => self.arrivals.record_fetch(),
-            false => self.arrivals.record_non_fetch(),
-        }
         if matches!(&request, Request::Fetch(fetch) if fetch::is_in_session(fetch)) {
             self.handoff.borrow_mut().has_session = true;
         }
@@ -505,7 +506,7 @@ impl Connection {
             }
             _ => self.serve_request(request, memory, to),
         };
-        // Poll once here, so that the work before the first await runs in request order.
+        // Poll once here, so that pipelined commits are sent to their coordinator in order.
         if poll_once(&mut serving).await.is_none() {
             match header.api {
                 ApiKey::Fetch => slot.put(serving),
