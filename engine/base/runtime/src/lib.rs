@@ -24,9 +24,10 @@
 //! - When a shard ends, the runtime waits until all buffers are returned.
 //!
 //! All functions panic outside of a runtime, except [`start`], [`probe`], the future of [`across`],
-//! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`executor_id`], [`fault_point`] and
-//! [`wake_batch`].
+//! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`executor_id`], [`fault_point`],
+//! [`wake_batch`] and those of [`affinity`].
 
+pub mod affinity;
 mod clock;
 pub mod collections;
 mod detached;
@@ -59,7 +60,9 @@ pub use file::{Access, Handle, allocate, open, open_directory, read, sync, sync_
 pub use operation::{Ready, readable, writable};
 pub use pool::{BLOCKING_THREADS, FILE_THREADS, blocking, quiesce, reserve_threads};
 pub use random::{random, random_bits};
-pub use start::{Kind, RunningShard, StartOptions, UnavailableReason, kind, probe, run, start};
+pub use start::{
+    Kind, RunningShard, StartOptions, UnavailableReason, confine_workers, kind, probe, run, start,
+};
 pub use stats::{Stats, take_stats};
 pub use task::{Class, Task, spawn};
 pub use timer::{Sleep, sleep};

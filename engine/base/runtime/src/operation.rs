@@ -49,7 +49,11 @@ pub(crate) enum Request {
 
 /// Operations that are in progress, or complete but not yet collected.
 #[derive(Default)]
-pub(crate) struct Operations(Slab<Operation>);
+pub(crate) struct Operations {
+    table: Slab<Operation>,
+    /// The number of incomplete operations on files, including abandoned ones.
+    file_operations: usize,
+}
 
 struct Operation {
     waker: Option<Waker>,
@@ -60,6 +64,8 @@ struct Operation {
     memory: Option<Box<dyn Any>>,
     /// Whether the result is a descriptor that has not been claimed yet.
     returns_descriptor: bool,
+    /// False for a wait for readiness.
+    is_on_file: bool,
 }
 
 impl Operation {
@@ -74,14 +80,21 @@ impl Operation {
 }
 
 impl Operations {
+    fn insert(&mut self, operation: Operation) -> usize {
+        self.file_operations += usize::from(operation.is_on_file);
+        self.table.insert(operation)
+    }
+
     /// Records the result of an operation and returns the waker to notify.
     pub(crate) fn complete(&mut self, key: usize, result: i32) -> CompletedOperation {
-        let Some(operation) = self.0.get_mut(key) else {
+        let Some(operation) = self.table.get_mut(key) else {
             return CompletedOperation::default();
         };
-        operation.result = Some(result);
+        if operation.result.replace(result).is_none() && operation.is_on_file {
+            self.file_operations -= 1;
+        }
         if operation.is_abandoned {
-            let removed = self.0.remove(key);
+            let removed = self.table.remove(key);
             return CompletedOperation {
                 waker: None,
                 _orphan: removed.orphan(),
@@ -94,9 +107,13 @@ impl Operations {
         }
     }
 
+    pub(crate) fn has_file_operation_in_flight(&self) -> bool {
+        self.file_operations > 0
+    }
+
     /// Returns whether any incomplete operation holds a buffer.
     pub(crate) fn holds_buffers(&self) -> bool {
-        let mut operations = self.0.iter().map(|(_, operation)| operation);
+        let mut operations = self.table.iter().map(|(_, operation)| operation);
         operations.any(|operation| operation.memory.is_some() && operation.result.is_none())
     }
 }
@@ -128,12 +145,13 @@ impl OperationHandle {
             Request::Poll { descriptor, .. } => Some(descriptor),
             _ => None,
         };
-        let key = runtime.operations().0.insert(Operation {
+        let key = runtime.operations().insert(Operation {
             waker: None,
             result: None,
             is_abandoned: false,
             memory,
             returns_descriptor: matches!(request, Request::Open { .. }),
+            is_on_file: polled.is_none(),
         });
         runtime.begin(key, request);
         Self {
@@ -149,7 +167,7 @@ impl OperationHandle {
 
     fn poll(&self, cx: &Context<'_>) -> Poll<Outcome> {
         let mut operations = self.runtime.operations();
-        let Some(operation) = operations.0.get_mut(self.key) else {
+        let Some(operation) = operations.table.get_mut(self.key) else {
             // The runtime has ended.
             return Poll::Pending;
         };
@@ -178,11 +196,11 @@ impl OperationHandle {
 impl Drop for OperationHandle {
     fn drop(&mut self) {
         let mut operations = self.runtime.operations();
-        let Some(operation) = operations.0.get_mut(self.key) else {
+        let Some(operation) = operations.table.get_mut(self.key) else {
             return;
         };
         if operation.result.is_some() {
-            let done = operations.0.remove(self.key);
+            let done = operations.table.remove(self.key);
             drop(operations);
             drop(done.orphan());
             return;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 
+use crate::affinity::CpuSet;
 use crate::doorbell::across;
 use crate::shard_runtime::current;
 use crate::sync::{Condvar, Mutex, MutexGuard, thread};
@@ -104,28 +105,20 @@ impl Drop for Pool {
     }
 }
 
-/// Starts a thread that may run on any core of the process. It would otherwise inherit the shard's
+/// Starts a thread on the CPUs of the shard's workers. It would otherwise inherit the shard's
 /// affinity and compete with it.
 pub(crate) fn start_thread(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     let shard = thread::current();
     let name = format!("{}-io", shard.name().unwrap_or("shard"));
-    let thread = thread::Builder::new().name(name).spawn(|| {
-        unpin();
+    let cpus = CpuSet::of_workers();
+    let thread = thread::Builder::new().name(name).spawn(move || {
+        if let Some(cpus) = cpus {
+            // If these CPUs were taken from the process, the thread stays where it is.
+            let _ = cpus.apply();
+        }
         work();
     });
     thread.map(drop)
-}
-
-/// Sets this thread's CPU affinity to that of the process's main thread.
-fn unpin() {
-    // SAFETY: an all-zero `cpu_set_t` is valid, and the calls access only that set.
-    unsafe {
-        let mut cores: libc::cpu_set_t = std::mem::zeroed();
-        let len = size_of_val(&cores);
-        if libc::sched_getaffinity(libc::getpid(), len, &raw mut cores) == 0 {
-            libc::sched_setaffinity(0, len, &raw const cores);
-        }
-    }
 }
 
 impl Shared {

@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 
 use io_uring::{IoUring, Probe, opcode};
 
+use crate::affinity::CpuSet;
 use crate::shard_runtime::{Backend, current};
 use crate::{portable, uring};
 
@@ -40,6 +41,21 @@ pub fn kind() -> Kind {
         Backend::Portable(_) => Kind::Portable,
         #[cfg(feature = "simulated")]
         Backend::Simulated(_) => Kind::Simulated,
+    }
+}
+
+/// Keeps the workers of the calling shard on `cpus`: the threads of its pools, and the kernel's
+/// threads for its rings, which otherwise ignore the process's affinity. Workers that already run are
+/// not moved, so call it before any file operation or blocking job.
+///
+/// # Errors
+/// The kernel's threads cannot be confined, as before Linux 5.14. The pools are confined anyway.
+pub fn confine_workers(cpus: &[usize]) -> io::Result<()> {
+    let cpus = CpuSet::of(cpus);
+    cpus.use_for_workers();
+    match &current().backend {
+        Backend::Uring(ring) => ring.confine_workers(&cpus),
+        _ => Ok(()),
     }
 }
 

@@ -23,17 +23,25 @@ use millrace_runtime::{
 const MILLI: Duration = Duration::from_millis(1);
 const KINDS: [Kind; 2] = [Kind::Uring, Kind::Portable];
 
-/// Runs a shard on its own thread, once for each runtime.
+/// Runs a shard on its own thread, once for each runtime, and on io_uring also with the naps of
+/// kernels before 6.15.
 fn run<F: Future<Output = ()> + 'static>(body: impl Fn() -> F + Clone + Send + 'static) {
-    for kind in KINDS {
-        let name = format!("on {kind}");
+    let on_this_kernel = KINDS.map(|kind| (kind, false));
+    for (kind, is_old_kernel) in on_this_kernel.into_iter().chain([(Kind::Uring, true)]) {
+        let name = format!("on {kind}, old kernel: {is_old_kernel}");
         let options = StartOptions {
             name,
             core: None,
             kind,
         };
-        let running = millrace_runtime::start(&options, body.clone()).unwrap();
-        running.join().unwrap();
+        let body = body.clone();
+        let running = millrace_runtime::start(&options, move || {
+            if is_old_kernel {
+                millrace_runtime::uring::nap_as_on_old_kernels();
+            }
+            body()
+        });
+        running.unwrap().join().unwrap();
     }
 }
 

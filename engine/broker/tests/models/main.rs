@@ -26,7 +26,10 @@ extern crate self as futures_lite;
 extern crate self as millrace_controller;
 extern crate self as millrace_runtime;
 
-// This needs the standard `thread_local`, so it precedes the macro.
+// These need the standard `thread_local`, so they precede the macro.
+#[allow(unused, reason = "the models use a part")]
+#[path = "../../../base/runtime/src/affinity.rs"]
+mod affinity;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../../storage/src/planted.rs"]
 mod planted;

@@ -276,18 +276,9 @@ where
     let thread = std::thread::Builder::new().name(name.to_owned());
     thread.spawn(move || {
         if let Some(core) = core {
-            pin_to_core(core);
+            // A sandbox may deny this, and the shard also works unpinned.
+            let _ = crate::affinity::restrict(&[core]);
         }
         run(async move { shard().await })
     })
-}
-
-/// Pins this thread to one core. A failure is ignored.
-fn pin_to_core(core: usize) {
-    // SAFETY: an all-zero `cpu_set_t` is valid, and the call reads only that set.
-    unsafe {
-        let mut cores: libc::cpu_set_t = std::mem::zeroed();
-        libc::CPU_SET(core, &mut cores);
-        libc::sched_setaffinity(0, size_of_val(&cores), &raw const cores);
-    }
 }

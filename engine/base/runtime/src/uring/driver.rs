@@ -15,20 +15,17 @@ use crate::shard_runtime::{Backend, ShardRuntime};
 use crate::spin::SpinState;
 
 /// Maximum delay for glommio's own rings, timers and cross-thread wake-ups while the executor naps.
-/// A shard does not depend on them, and each check costs several system calls.
+/// A shard does not depend on them, and each check costs several system calls. A nap needs a limit
+/// because glommio counts it as run time, and its accounting overflows after 73 minutes.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Replaces [`POLL_INTERVAL`] in an application's executor, which may depend on them, and after a shard's
 /// main task has ended.
 pub(crate) const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long the executor keeps napping after its last event before it parks, which costs about 17
-/// system calls. A nap needs a limit because glommio counts it as run time, and its accounting
-/// overflows after 73 minutes.
-const PARK_DELAY: Duration = Duration::from_secs(60);
-
-/// Replaces [`PARK_DELAY`] where [`SHORT_POLL_INTERVAL`] applies.
-const SHORT_PARK_DELAY: Duration = Duration::from_millis(10);
+/// How long the executor keeps napping after its last event before it parks, where
+/// [`SHORT_POLL_INTERVAL`] applies. Parking costs about 17 system calls.
+const PARK_DELAY: Duration = Duration::from_millis(10);
 
 /// The delay of a timer that makes glommio run one loop iteration without sleeping, because it
 /// expires during that iteration. See [`round`].
@@ -50,7 +47,7 @@ enum Next {
     Yield,
     /// Let glommio poll its own rings and timers.
     Poll,
-    /// Let glommio sleep, because the shard is idle or a task waits on glommio's rings.
+    /// Let glommio sleep, because an application's executor is idle or a task waits on glommio's rings.
     Park,
 }
 
@@ -130,13 +127,10 @@ impl Driver {
     /// Returns the next action and the current time. Called after all other tasks have run.
     fn step(&mut self, runtime: &ShardRuntime, ring: &Ring, mut now: Instant) -> (Next, Instant) {
         let (poll_at, park_at) = match is_own_executor() {
-            true => (
-                self.polled_at + POLL_INTERVAL,
-                self.last_event_at + PARK_DELAY,
-            ),
+            true => (self.polled_at + POLL_INTERVAL, None),
             false => (
                 self.polled_at + SHORT_POLL_INTERVAL,
-                self.last_event_at + SHORT_PARK_DELAY,
+                Some(self.last_event_at + PARK_DELAY),
             ),
         };
         ring.defers_writes.set(false);
@@ -159,10 +153,11 @@ impl Driver {
             if has_woken || !ring.ready.is_empty() {
                 return (Next::Yield, now);
             }
-            if ring.has_glommio_waiters() || now >= park_at || !ring.can_nap {
+            let is_idle = park_at.is_some_and(|park_at| now >= park_at);
+            if ring.has_glommio_waiters() || is_idle || !ring.can_nap {
                 return (Next::Park, now);
             }
-            let until = poll_at.min(park_at);
+            let until = park_at.map_or(poll_at, |park_at| park_at.min(poll_at));
             let until = runtime
                 .timers()
                 .next()
@@ -174,7 +169,7 @@ impl Driver {
                     self.spin_state
                         .spin(now, awake_until.min(until), has_events);
                 }
-                _ => ring.nap(&runtime.doorbell, until.saturating_duration_since(now)),
+                _ => ring.nap(runtime, until.saturating_duration_since(now)),
             }
             let before = std::mem::replace(&mut now, Instant::now());
             runtime.count(|stats| stats.wait_time += now - before);

@@ -42,9 +42,9 @@ pub fn is_creating_executor() -> bool {
     IS_CREATING.get()
 }
 
-fn create(core: Option<usize>) -> io::Result<LocalExecutor> {
+fn create() -> io::Result<LocalExecutor> {
     locked_memory::retry(|| {
-        let builder = LocalExecutorBuilder::new(core.map_or(Placement::Unbound, Placement::Fixed))
+        let builder = LocalExecutorBuilder::new(Placement::Unbound)
             .preempt_timer(PREEMPTION_TIMER)
             .blocking_thread_pool_placement(PoolPlacement::Unbound(GLOMMIO_THREADS))
             .io_memory(IO_MEMORY)
@@ -110,7 +110,12 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
 }
 
 fn run_on<F: Future>(core: Option<usize>, shard: impl FnOnce() -> F) -> io::Result<F::Output> {
-    create(core)?.run(async move {
+    // glommio's own pinning fails without the topology files. Pinning comes first, so that the rings
+    // are allocated on the core's NUMA node.
+    if let Some(core) = core {
+        crate::affinity::restrict(&[core])?;
+    }
+    create()?.run(async move {
         let _queues = Queues::create();
         create_ring()?;
         Ok(main_task(Box::pin(shard())).await)

@@ -13,8 +13,9 @@
 //! Meanwhile, glommio's own timers and cross-thread wake-ups are checked once per `POLL_INTERVAL`. A shard
 //! depends on neither, because the wakers of its tasks ring its doorbell. An application's own tasks use
 //! [`crate::across`] for messages from other threads, and [`on_glommio`] for glommio's files and
-//! channels. After a period without events the driver *parks*: it lets glommio sleep and watch the
-//! ring for completions. An idle executor therefore sleeps without a timer.
+//! channels. There, after a period without events, the driver *parks*: it lets glommio sleep and watch
+//! the ring for completions, so an application's idle executor has no timer. An idle shard keeps
+//! napping, because the kernel counts glommio's sleep as waiting for I/O.
 //!
 //! **Invariant:** the driver never naps while a shard's task is ready, because it counts such tasks.
 //! Its queue has the smallest possible share and naps count as its run time, so an application's
@@ -24,6 +25,7 @@ mod driver;
 mod executor;
 mod fallback_timers;
 pub(crate) mod locked_memory;
+mod nap;
 mod task;
 mod task_waker;
 mod wake_ups;
@@ -42,10 +44,12 @@ use futures_lite::future::or;
 use glommio::net::TcpStream;
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
+use crate::affinity::CpuSet;
 use crate::doorbell::Doorbell;
 use crate::operation::{Operations, Request};
 use crate::shard_runtime::{Backend, ShardRuntime, current};
 use fallback_timers::FallbackTimers;
+use nap::IdleWait;
 use task_waker::ReadyTasks;
 use wake_ups::WakeUps;
 
@@ -117,6 +121,7 @@ pub(crate) struct Ring {
     has_multishot: Cell<bool>,
     /// Whether a wait can have a timeout, which requires Linux 5.11. Otherwise the driver parks.
     can_nap: bool,
+    idle_wait: RefCell<IdleWait>,
 }
 
 impl Ring {
@@ -124,6 +129,7 @@ impl Ring {
         let uring = locked_memory::retry(set_up)?;
         let ring = Self {
             can_nap: uring.params().is_feature_ext_arg(),
+            idle_wait: RefCell::new(IdleWait::new(&uring)),
             executor: glommio::executor().id(),
             ready: ReadyTasks::new(doorbell),
             uring: RefCell::new(Some(uring)),
@@ -171,6 +177,14 @@ impl Ring {
     pub(crate) fn scale_workers(&self, factor: usize) {
         if let Some(uring) = self.uring.borrow().as_ref() {
             ensure_workers(uring, WORKERS * factor as u32);
+        }
+    }
+
+    /// Sets the CPUs of the kernel workers that this thread starts from now on, for all its rings.
+    pub(crate) fn confine_workers(&self, cpus: &CpuSet) -> io::Result<()> {
+        match self.uring.borrow().as_ref() {
+            Some(uring) => uring.submitter().register_iowq_aff(&cpus.0),
+            None => Ok(()),
         }
     }
 
@@ -263,15 +277,15 @@ impl Ring {
 
     /// Submits the queued entries and sleeps for `time`, or until a completion arrives or the doorbell
     /// is rung.
-    fn nap(&self, doorbell: &Doorbell, time: Duration) {
-        doorbell.sleep_unless_rung(|| {
+    fn nap(&self, runtime: &ShardRuntime, time: Duration) {
+        let awaits_file = runtime.operations().has_file_operation_in_flight();
+        runtime.doorbell.sleep_unless_rung(|| {
             self.defers_writes.set(true);
             if let Some(uring) = &mut *self.uring.borrow_mut() {
-                let time = types::Timespec::from(time);
-                let until = types::SubmitArgs::new().timespec(&time);
-                // An interrupt or timeout simply ends the nap. Uncollected completions are handled
-                // on the next pass.
-                let _ = uring.submitter().submit_with_args(1, &until);
+                match awaits_file {
+                    true => nap::nap_in_iowait(uring, time),
+                    false => self.idle_wait.borrow().nap(uring, time),
+                }
             }
         });
     }
@@ -443,6 +457,16 @@ fn ensure_workers(uring: &IoUring, workers: u32) {
     let result = submitter.register_iowq_max_workers(&mut max);
     if result.is_ok() && max[0] < workers {
         let _ = submitter.register_iowq_max_workers(&mut [workers, 0]);
+    }
+}
+
+/// For tests: makes the calling shard nap as it does before Linux 6.15.
+#[doc(hidden)]
+pub fn nap_as_on_old_kernels() {
+    if let Backend::Uring(ring) = &current().backend
+        && let Some(uring) = &*ring.uring.borrow()
+    {
+        ring.idle_wait.replace(IdleWait::outside_ring(uring));
     }
 }
 
