@@ -2,6 +2,7 @@
 
 use crate::disk::DiskError;
 use crate::lost_file::LostRange;
+use crate::origin::MisplacedFile;
 use crate::position::Position;
 use crate::producers::{MarkerError, SequenceError};
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, ProduceError};
@@ -144,6 +145,9 @@ pub enum OpenError {
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
+    /// At least one file is not where its log wrote it. Nothing has been changed.
+    #[error("a file is misplaced: {}", .0[0])]
+    Misplaced(Vec<MisplacedFile>),
 }
 
 /// An error from changing the log's start or end offset, or from flushing it.

@@ -19,6 +19,7 @@ pub mod fuzz;
 mod high_watermarks;
 mod index;
 mod journal;
+mod kept_file;
 mod layout;
 mod limits;
 mod log;
@@ -26,6 +27,7 @@ mod lost_file;
 mod lru;
 mod memory_pressure;
 pub mod micro;
+mod origin;
 pub mod planted;
 mod position;
 mod producers;
@@ -52,11 +54,12 @@ pub use compaction::{
 pub use decoder::DecodeError;
 pub use error::{AppendError, ChangeError, Latch, LogProblem, OpenError, ReadError};
 pub use frame_headers::find_frame_headers;
-pub use high_watermarks::HighWatermarks;
+pub use high_watermarks::{HighWatermarks, StoredHighWatermark};
 pub use index::IndexEntry;
 pub use journal::{
     JournalDrainReport, JournalGrowth, JournalPlan, JournalReport, JournalStats, SharedJournal,
 };
+pub use kept_file::{KeptContent, KeptFile};
 pub use layout::{LOGS_DIR, MOVING_SUFFIX, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{
@@ -66,6 +69,7 @@ pub use log::{
 };
 pub use lost_file::LostRange;
 pub use millrace_model::EpochStart;
+pub use origin::{FileKind, MisplacedFile};
 pub use position::Position;
 pub use producers::{
     ActiveProducer, Guard, MarkerError, ProducerBatch, ProducerSnapshot, REMEMBERED_BATCHES,

@@ -233,7 +233,7 @@ impl<D: Disk> Inspection<'_, D> {
             None => {
                 let trailing = self
                     .shared
-                    .examine_remainder(&file, self.seed, &scanned.scanner)
+                    .examine_remainder(&file, &scanned.scanner)
                     .await?;
                 if let Some((at, durable)) = trailing.confirms {
                     let reason = format!(

@@ -44,7 +44,7 @@ pub(crate) enum Truncation {
 pub(crate) enum Decision {
     /// The segment ends cleanly; nothing to do.
     Keep,
-    /// The tail was not yet durable and is truncated.
+    /// Nothing confirms the tail as durable, so it is set aside and truncated.
     Truncate,
     /// All data is present; only the footer must be rebuilt.
     Reseal,
@@ -92,9 +92,9 @@ mod tests {
             expected: Offset(10),
             stop,
             trailing: TrailingData {
-                is_unreadable: false,
                 has_data,
                 confirms,
+                ..TrailingData::default()
             },
             truncation: Truncation::None,
         })
@@ -108,9 +108,8 @@ mod tests {
             expected: Offset(expected),
             stop: Stop::Invalid(FrameError::Checksum),
             trailing: TrailingData {
-                is_unreadable: false,
                 has_data: true,
-                confirms: None,
+                ..TrailingData::default()
             },
             truncation: Truncation::None,
         })
@@ -147,9 +146,9 @@ mod tests {
             expected: Offset(10),
             stop: Stop::Zeros,
             trailing: TrailingData {
-                is_unreadable: false,
                 has_data: true,
                 confirms: Some((Position(0), Offset(20))),
+                ..TrailingData::default()
             },
             truncation: Truncation::Reached,
         };

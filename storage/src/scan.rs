@@ -1,6 +1,7 @@
 //! Scans a segment's write headers and frames, validating each, until one does not continue the
 //! log. Does no I/O; the caller supplies the bytes.
 
+use crate::footer::TRAILER_MAGIC;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::producers::ProducerBatch;
@@ -123,6 +124,8 @@ pub(crate) enum Step {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scanner {
     seed: u32,
+    /// The offset at which the scan began.
+    base: Offset,
     position: Position,
     /// The end of the current write's frames.
     write_end: Position,
@@ -135,6 +138,7 @@ impl Scanner {
     pub(crate) const fn new(seed: u32, base: Offset) -> Self {
         Self {
             seed,
+            base,
             position: Position::ZERO,
             write_end: Position::ZERO,
             expected: base,
@@ -272,6 +276,12 @@ fn starts_with_magic(bytes: &[u8], magic: u32) -> bool {
 pub(crate) struct TrailingData {
     /// Whether any byte is not zero.
     pub has_data: bool,
+    /// The position after the last such byte.
+    pub data_end: Position,
+    /// The end of the last write or frame that would continue the log.
+    pub announced_end: Position,
+    /// Whether the data includes remains of a deleted segment.
+    pub is_recycled: bool,
     /// Whether a block fails with an I/O error, so that it may hold anything.
     pub is_unreadable: bool,
     /// A valid write header that confirms more data than the scan found: its position and its
@@ -282,24 +292,54 @@ pub(crate) struct TrailingData {
 impl TrailingData {
     /// Examines the file's bytes from `at`, a multiple of [`FRAME_ALIGN`]. A caller that supplies
     /// the file in parts must repeat the last [`TrailingData::OVERLAP`] bytes of each part.
-    pub(crate) fn inspect(&mut self, bytes: &[u8], at: Position, seed: u32, expected: Offset) {
-        self.has_data = self.has_data || bytes.iter().any(|&byte| byte != 0);
-        if self.confirms.is_some() {
+    pub(crate) fn inspect(&mut self, bytes: &[u8], at: Position, scanner: &Scanner) {
+        let Some(last) = bytes.iter().rposition(|&byte| byte != 0) else {
             return;
+        };
+        (self.has_data, self.data_end) = (true, self.data_end.max(at.plus(last + 1)));
+        let (seed, expected) = (scanner.seed, scanner.expected);
+        let headers = bytes.windows(FRAME_HEADER_LEN).enumerate();
+        for (from, header) in headers.step_by(FRAME_ALIGN) {
+            let at = at.plus(from);
+            let (offset, len) = match header.first_chunk().map(|it| u32::from_le_bytes(*it)) {
+                Some(WriteHeader::MAGIC) => {
+                    let Ok(write) = WriteHeader::parse(header, seed) else {
+                        continue;
+                    };
+                    if write.durable_end > expected {
+                        self.confirms.get_or_insert((at, write.durable_end));
+                    }
+                    (
+                        write.next_offset,
+                        FRAME_HEADER_LEN + write.frames_len as usize,
+                    )
+                }
+                Some(FrameHeader::MAGIC) => match FrameHeader::parse(header, seed) {
+                    Ok(frame) => (frame.base_offset, frame.len()),
+                    Err(_) => continue,
+                },
+                Some(TRAILER_MAGIC) if at.in_block() == 0 => {
+                    let base = header[8..].first_chunk().map(|it| u64::from_le_bytes(*it));
+                    self.is_recycled |= base.is_some_and(|it| it < scanner.base.0);
+                    continue;
+                }
+                _ => continue,
+            };
+            self.is_recycled |= offset < scanner.base;
+            if offset >= expected {
+                self.announced_end = self.announced_end.max(at.plus(len));
+            }
         }
-        for (from, header) in bytes
-            .windows(FRAME_HEADER_LEN)
-            .enumerate()
-            .step_by(FRAME_ALIGN)
-        {
-            if !starts_with_magic(header, WriteHeader::MAGIC) {
-                continue;
-            }
-            let durable_end = WriteHeader::parse(header, seed).ok().map(|h| h.durable_end);
-            if let Some(durable) = durable_end.filter(|&durable| durable > expected) {
-                self.confirms = Some((at.plus(from), durable));
-                return;
-            }
+        if scanner.is_in_write() {
+            self.announced_end = self.announced_end.max(scanner.write_end);
+        }
+    }
+
+    /// Returns the end of the data that no deleted segment explains.
+    pub(crate) fn unexplained_end(&self) -> Position {
+        match self.is_recycled {
+            true => self.announced_end.min(self.data_end),
+            false => self.data_end,
         }
     }
 

@@ -6,16 +6,17 @@ use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File as _, OpenMode};
 use crate::files::Files;
 use crate::journal::Journal;
 use crate::layout::{
-    KEEP_MARKER_SUFFIX, LOGS_DIR, START_FILE, keep_marker_name, log_dir, log_id, offset_in,
-    segment_base,
+    KEEP_MARKER_SUFFIX, LOGS_DIR, START_FILE, keep_marker_name, log_dir, offset_in, segment_base,
 };
 use crate::limits::{ReaderMemory, StorageLimits};
 use crate::log::{Log, LogShared};
 use crate::memory_pressure::MemoryPressureSignal;
+use crate::origin::MisplacedFile;
 use crate::producers::ProducerBudget;
 use crate::space::ZERO_WRITE;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::tail::TailPool;
+use crate::watch::Gate;
 use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ pub type LayoutUpgrade = Rc<dyn Fn(bool) -> Pin<Box<dyn Future<Output = std::io:
 pub struct RecoveryReport {
     /// Bytes that were scanned.
     pub scanned_bytes: u64,
-    /// The position at which an unacknowledged torn tail was truncated.
+    /// The position at which an unconfirmed tail was truncated.
     pub truncated_at: Option<u64>,
     /// Footers that were missing or damaged and were built again.
     pub rebuilt_footers: usize,
@@ -85,6 +86,9 @@ pub(crate) struct Shared<D: Disk> {
     pub(crate) zeroing: Cell<u32>,
     next_log: Rc<Cell<u64>>,
     pub(crate) open: RefCell<BTreeMap<LogId, Weak<LogShared<D>>>>,
+    /// The files that were in another log's folder when all folders were searched.
+    pub(crate) foreign_files: RefCell<Option<Vec<MisplacedFile>>>,
+    pub(crate) search_gate: Rc<Gate>,
 }
 
 impl<D: Disk> Shared<D> {
@@ -113,6 +117,8 @@ impl<D: Disk> Shared<D> {
             zeroing: Cell::default(),
             next_log: Rc::default(),
             open: RefCell::default(),
+            foreign_files: RefCell::default(),
+            search_gate: Rc::default(),
         }
     }
 
@@ -236,7 +242,7 @@ impl<D: Disk> Storage<D> {
     /// A log must not be open twice: reopen it only after all clones are dropped or it was removed.
     ///
     /// # Errors
-    /// [`OpenError`] if the disk fails. Damage to acknowledged data is not an error: it appears in
+    /// [`OpenError`] if the disk fails or a file is misplaced. Damage to acknowledged data is not an error: it appears in
     /// the report, and the log is latched.
     pub async fn open_log(
         &self,
@@ -333,20 +339,7 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// [`DiskError`] if the directory cannot be read. A missing directory is treated as empty.
     pub async fn directories(&self) -> Result<Vec<LogId>, DiskError> {
-        let entries = match self
-            .shared
-            .disk
-            .list(&self.shared.root.join(LOGS_DIR))
-            .await
-        {
-            Err(error) if error.is_not_found() => Vec::new(),
-            entries => entries?,
-        };
-        Ok(entries
-            .iter()
-            .filter(|e| e.is_dir)
-            .filter_map(|e| log_id(&e.name))
-            .collect())
+        self.shared.list_logs().await
     }
 
     /// Returns the total size of a closed log's segment files, including preallocated space, or 0

@@ -3,7 +3,9 @@
 use crate::support;
 
 mod checkpoints;
+mod misplaced;
 mod rebuilding;
+mod tails;
 
 use millrace_model::{Offset, TopicSettings};
 use millrace_storage::disk::memory::MemoryDisk;

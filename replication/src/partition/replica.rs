@@ -239,6 +239,15 @@ impl Replica {
         self.awaits_comparison = should_wait;
     }
 
+    /// Raises the high watermark of a replica without a role. The caller must know that the log's
+    /// records below `committed` were committed, from a high watermark that it has stored.
+    pub fn restore_high_watermark(&mut self, committed: Offset) {
+        if let Role::Idle(idle) = &self.role {
+            let committed = committed.min(idle.log.ends().durable);
+            self.high_watermark = self.high_watermark.max(committed);
+        }
+    }
+
     /// Returns the current role.
     #[must_use]
     pub fn role(&self) -> &Role {

@@ -327,6 +327,15 @@ impl JournalRun {
         out
     }
 
+    /// Returns the log of the first run of the write that starts in `block`, without validating it.
+    pub(crate) fn first_log_in(block: &[u8]) -> Option<LogId> {
+        let run = block.get(HEADER_LEN..2 * HEADER_LEN)?;
+        run.starts_with(&RUN_MAGIC.to_le_bytes()).then_some(LogId {
+            topic: TopicId(*run[8..].first_chunk()?),
+            partition: PartitionId(u32::from_le_bytes(*run[24..].first_chunk()?)),
+        })
+    }
+
     /// Parses the run at the start of `bytes` and returns it with the length of its frames, which
     /// must be present.
     fn parse(bytes: &[u8], seed: u32) -> Result<(Self, usize), DecodeError> {

@@ -1,12 +1,12 @@
 //! Creates, lists, opens and reads journal files.
 
-use super::codec::{JournalWrite, LABEL_BLOCKS, Label, Shape};
+use super::codec::{JournalRun, JournalWrite, LABEL_BLOCKS, Label, Shape};
 use super::reader::{self, Blocks, RecoveredJournal};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::planted::{Planted, is_planted};
 use crate::storage::Shared;
 use crate::watch::try_join_all;
-use millrace_model::Timestamp;
+use millrace_model::{LogId, Timestamp};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -115,6 +115,26 @@ pub(super) async fn open<D: Disk>(
         label,
         recovered,
     }))
+}
+
+/// Returns the log of some run in the journal `name`, without reading the whole file.
+pub(super) async fn any_log<D: Disk>(storage: &Shared<D>, name: u32) -> Option<LogId> {
+    let file = storage
+        .disk
+        .open(&path(storage, name), OpenMode::Read)
+        .await
+        .ok()?;
+    let blocks = FileBlocks(&file);
+    let shape = Label::decode(&blocks.read(0..LABEL_BLOCKS).await.ok()?)
+        .ok()?
+        .shape;
+    for first in (0..shape.chunks).map(|it| shape.first_of(it)) {
+        let block = blocks.read(first..first + 1).await.unwrap_or_default();
+        if let Some(log) = JournalRun::first_log_in(&block) {
+            return Some(log);
+        }
+    }
+    None
 }
 
 /// Like [`open`], but creates the journal if necessary.

@@ -4,7 +4,7 @@ use super::file;
 use super::handle::{Journal, SharedJournal};
 use super::{JournalPlan, JournalReport};
 use crate::disk::{Disk, DiskError};
-use crate::layout::log_dir;
+use crate::layout::{START_FILE, log_dir};
 use crate::log::Log;
 use crate::planted::{Planted, is_planted};
 use crate::storage::{Shared, Storage};
@@ -42,7 +42,7 @@ pub struct JournalDrainReport {
     pub logs: usize,
     /// Logs without a directory. They were deleted, so their records are dropped.
     pub deleted: Vec<LogId>,
-    /// Logs whose own files are damaged, so that nothing can be appended. The journal keeps their
+    /// Logs whose own files are damaged or misplaced, so that nothing can be appended. The journal keeps their
     /// records, which become void if the damage is repaired without it.
     pub damaged: Vec<LogId>,
     /// See [`JournalReport::is_damaged`].
@@ -161,6 +161,12 @@ impl<D: Disk> Storage<D> {
         file::list(&self.shared).await
     }
 
+    /// Returns a log that has used the journal `name`, which shows the shards that the file belongs
+    /// to. Corruption can make the result arbitrary.
+    pub async fn any_log_in_journal(&self, name: u32) -> Option<LogId> {
+        file::any_log(&self.shared, name).await
+    }
+
     /// Moves all records of the journal `name` into their logs' files and leaves it empty. This is
     /// needed after the number of cores changes, and for journals that no longer belong to a shard.
     /// Must be called before any log or the journal is opened. Does nothing if the journal does not
@@ -230,13 +236,17 @@ async fn drain_log<D: Disk>(
     id: LogId,
     now: Timestamp,
 ) -> Result<DrainOutcome, ChangeError> {
-    match storage.disk.list(&log_dir(&storage.root, id)).await {
+    let entries = match storage.disk.list(&log_dir(&storage.root, id)).await {
         Err(error) if error.is_not_found() && !is_planted(Planted::JournalMakesLogs) => {
             return Ok(DrainOutcome::Deleted);
         }
         Err(error) if error.is_not_found() => Vec::new(),
         listed => listed?,
     };
+    let has_generation = entries.iter().any(|it| it.name == START_FILE);
+    if !has_generation && !storage.find_elsewhere(id).await?.is_empty() {
+        return Ok(DrainOutcome::Damaged);
+    }
     // The topic's settings are irrelevant here, because nothing is produced, rolled by age or
     // deleted.
     let settings = Rc::new(TopicSettings::default());
@@ -249,7 +259,11 @@ async fn drain_log<D: Disk>(
         crate::ReplicaCount::Unknown,
     )
     .await;
-    let (log, _) = opened.map_err(|OpenError::Disk(error)| error)?;
+    let (log, _) = match opened {
+        Ok(opened) => opened,
+        Err(OpenError::Misplaced(_)) => return Ok(DrainOutcome::Damaged),
+        Err(OpenError::Disk(error)) => return Err(error.into()),
+    };
     let result = log.confirm_last_write().await;
     match log.latch_reason() {
         Some(Latch::Damaged { .. }) => match log.preserve_gap().await? {

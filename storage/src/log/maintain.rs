@@ -77,7 +77,6 @@ impl<D: Disk> Log<D> {
         }
         self.remove_expired(scope, &mut report).await;
         self.maintain_tiers(scope, &mut report).await;
-        self.expire_backups().await;
         if self.is_idle() {
             // A failure latches the log and is reported there.
             let _ = self.confirm_last_write().await;

@@ -31,6 +31,8 @@
 //! | `salvage` | reads the intact frames of a log that may be damaged |
 //! | `copy` | supplies frames for another replica's repair |
 //! | `damage` | skips or truncates damage |
+//! | `misplaced` | finds files that are in the wrong folder or under the wrong name |
+//! | `removal` | removes bytes for recovery and truncations, and keeps them unless they are not needed |
 //! | `set_aside` | keeps the records that a truncation removes |
 //! | `transactions` | transactional appends, markers, the last stable offset |
 //! | `journal` | hands frames to the shard's journal and replays them |
@@ -58,6 +60,7 @@ mod last_block;
 mod load;
 mod maintain;
 mod mirror;
+mod misplaced;
 mod prepare;
 mod producer_input;
 mod read;
@@ -66,6 +69,7 @@ mod rebuild;
 mod recover;
 mod relocate;
 mod remote;
+mod removal;
 mod repair;
 mod replace;
 mod replica;
@@ -281,7 +285,20 @@ impl<D: Disk> Log<D> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
         let (recovered, report) =
-            recover::recover(storage, &dir, seed, now, settings.tiers(), None).await?;
+            recover::recover(storage, (id, &dir), now, settings.tiers(), None).await?;
+        let has_journal_runs = || {
+            storage
+                .journal()
+                .is_some_and(|it| it.last_generation(id).is_some())
+        };
+        if replica_count == ReplicaCount::Single && recovered.generation == 0 && has_journal_runs()
+        {
+            // The log has lost its log-start file, perhaps with its whole folder.
+            let elsewhere = Box::pin(storage.find_elsewhere(id)).await?;
+            if !elsewhere.is_empty() {
+                return Err(OpenError::Misplaced(elsewhere));
+            }
+        }
         let written = recovered.appender.written().offset;
         let declared_start = recovered.declared_start;
         let state = State::new(seed, epoch, settings, storage, recovered, now);

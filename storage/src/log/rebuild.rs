@@ -8,9 +8,11 @@
 use super::Log;
 use super::copy::{CopyRequest, CopyResult};
 use super::damage::DrainRequest;
+use super::misplaced::Recycling;
+use super::removal::{Disposal, Extent, Proof};
 use super::segment_builder::SegmentBuilder;
 use crate::disk::{Disk, DiskError};
-use crate::layout::{clean_name, damaged_name};
+use crate::layout::{clean_name, damaged_name, segment_name};
 use crate::{ChangeError, Latch, Position};
 use millrace_model::Offset;
 use std::collections::BTreeMap;
@@ -158,6 +160,7 @@ impl<D: Disk> Log<D> {
                     false => break,
                 }
             };
+            self.set_aside_if_misplaced(base).await?;
             let is_last = self.is_latched() && self.segment_files().await?.last() == Some(&base);
             if is_last {
                 let mut frames = self.intact_frames(base).await?;
@@ -169,18 +172,40 @@ impl<D: Disk> Log<D> {
                 }
                 if frames.error.is_some() {
                     // The unreadable block may have records beyond the known end.
-                    let saved = dir.join(damaged_name(base, Position::ZERO));
-                    disk.rename(&self.path(base), &saved).await?;
+                    let saved = damaged_name(base, Position::ZERO);
+                    self.remove_segment(base, Disposal::Keep(&saved)).await?;
                 }
             }
             disk.rename(&temp_path, &self.path(first)).await?;
             copied.insert(base, bytes);
             disk.sync_dir(dir).await?;
             if first < base && self.segment_files().await?.contains(&base) {
-                disk.remove_file(&self.path(base)).await?;
+                self.remove_segment(base, Disposal::Erase(Proof::Compacted))
+                    .await?;
             }
         }
         Ok(())
+    }
+
+    /// Keeps a file that has taken the place of a segment while the log was open.
+    async fn set_aside_if_misplaced(&self, base: Offset) -> Result<(), DiskError> {
+        let (storage, dir) = (&self.shared.storage, self.shared.dir.as_path());
+        let (log, names) = ((self.shared.id, dir), [segment_name(base)]);
+        for file in storage
+            .find_misplaced(log, &names, Recycling::default())
+            .await?
+        {
+            tracing::error!(log = %self.name(), "{file}; it is set aside");
+            storage.set_aside_misplaced(dir, &file).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_segment(&self, base: Offset, disposal: Disposal<'_>) -> Result<(), DiskError> {
+        let (storage, name) = (&self.shared.storage, segment_name(base));
+        storage
+            .remove_bytes(&self.shared.dir, &name, Extent::File, disposal)
+            .await
     }
 
     /// Returns the base and end offsets of the damaged or missing segments.

@@ -3,24 +3,26 @@
 //! Sealed segments are read from their trailers. The last segment is scanned, as is any other with
 //! an invalid trailer, or with an invalid footer that the log's state depends on.
 //! [`crate::recovery`] decides what to do where a scan stops, and this module does it. A damaged
-//! log is never written to, except to turn a missing start or end into ordinary damage.
+//! log is never written to, except to turn a missing start or end into ordinary damage. A log with a
+//! [misplaced file](super::misplaced) is not opened.
 
 mod checkpoint;
 mod files;
 mod seals;
 mod skip_damage;
+mod tail;
 
+use super::removal::{Disposal, Extent, Proof};
 use super::repair::ScanResult;
 use super::seal::SegmentEnd;
 use super::set_aside::TruncationBackup;
 use super::state::RecoveredLog;
 use super::unreadable::PartialRead;
-use crate::Latch;
 use crate::appender::{Appender, LogPosition};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
+use crate::kept_file::KeptFile;
 use crate::layout::{START_FILE, segment_name};
 use crate::lost_file::LostRange;
-use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::producers::{self, Producers};
 use crate::recovery::{Decision, Finding, Role, Truncation, decide};
@@ -29,12 +31,14 @@ use crate::segment::{Segment, SegmentEndState};
 use crate::space::Space;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::storage::{RecoveryReport, Shared};
+use crate::{Latch, OpenError};
 use millrace_model::LeaderEpochs;
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{LogId, Offset, Timestamp};
 pub(super) use skip_damage::{RepairPlan, write_lost_file};
 use std::collections::{BTreeMap, VecDeque};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
+pub(super) use tail::InvalidTail;
 
 /// The leader epochs and producer state at some offset.
 type ReplayState = (LeaderEpochs, Producers);
@@ -47,7 +51,7 @@ struct Recovery<'a, D: Disk> {
     start: StartFile,
     segments: VecDeque<Segment>,
     /// Files to remove once the log is known to be undamaged.
-    obsolete: Vec<PathBuf>,
+    obsolete: Vec<String>,
     log_start_seen: Offset,
     damage: Option<Latch>,
     /// Whether the two copies in the log-start file agree. `None` if the file is missing or
@@ -69,6 +73,11 @@ struct Recovery<'a, D: Disk> {
     /// The offsets of the [start markers](crate::layout::START_MARKER_SUFFIX).
     start_markers: Vec<Offset>,
     backups: Vec<TruncationBackup>,
+    /// The records whose segments the pending truncation renames instead of erasing them.
+    pending_backups: Vec<TruncationBackup>,
+    kept: Vec<KeptFile>,
+    /// A tail that stays in place because the disk has no room for its copy.
+    invalid_tail: Option<InvalidTail>,
     /// Whether the directory has no entries.
     is_empty: bool,
     report: RecoveryReport,
@@ -78,17 +87,16 @@ struct Recovery<'a, D: Disk> {
 /// skipped if `repair_plan` is set; otherwise the log ends before it.
 pub(crate) async fn recover<D: Disk>(
     storage: &Rc<Shared<D>>,
-    dir: &Path,
-    seed: u32,
+    (id, dir): (LogId, &Path),
     now: Timestamp,
     is_tiered: bool,
     repair_plan: Option<RepairPlan>,
-) -> Result<(RecoveredLog<D>, RecoveryReport), DiskError> {
+) -> Result<(RecoveredLog<D>, RecoveryReport), OpenError> {
     storage.disk.create_dir_all(dir).await?;
     let mut recovery = Recovery {
         storage,
         dir,
-        seed,
+        seed: id.checksum_seed(),
         now,
         start: StartFile::default(),
         segments: VecDeque::new(),
@@ -106,6 +114,9 @@ pub(crate) async fn recover<D: Disk>(
         checkpoint_end: Offset::ZERO,
         start_markers: Vec::new(),
         backups: Vec::new(),
+        pending_backups: Vec::new(),
+        kept: Vec::new(),
+        invalid_tail: None,
         is_empty: false,
         report: RecoveryReport::default(),
     };
@@ -113,6 +124,7 @@ pub(crate) async fn recover<D: Disk>(
     recovery.read_start_file().await?;
     recovery.read_lost_file().await?;
     let files = recovery.read_trailers(bases).await?;
+    recovery.check_placement(id, &files).await?;
     let files = recovery.exclude_merged(files).await?;
     let files = recovery.exclude_obsolete(files).await?;
     let mut files = recovery.close_gaps(files).await?;
@@ -129,7 +141,7 @@ pub(crate) async fn recover<D: Disk>(
         recovery.list_segments(&files);
         state = recovery.replay().await?;
     }
-    recovery.finish(state).await
+    Ok(recovery.finish(state).await?)
 }
 
 impl<D: Disk> Recovery<'_, D> {
@@ -298,7 +310,7 @@ impl<D: Disk> Recovery<'_, D> {
     ) -> Result<Finding, DiskError> {
         let mut trailing = self
             .storage
-            .examine_remainder(file, self.seed, &scanned.scanner)
+            .examine_remainder(file, &scanned.scanner)
             .await?;
         trailing.is_unreadable |= scanned.read_error.is_some();
         Ok(Finding {
@@ -320,7 +332,7 @@ impl<D: Disk> Recovery<'_, D> {
         let (end, data_end) = (self.segments[n].end, self.segments[n].data_end);
         match decide(finding) {
             Decision::Keep => Ok(()),
-            Decision::Truncate => self.truncate_torn_write(n).await,
+            Decision::Truncate => self.cut_tail(n, &finding.trailing).await,
             Decision::Reseal => self.reseal(n, epochs, producers).await,
             Decision::Reject => {
                 let reason = match finding.trailing.is_unreadable {
@@ -331,26 +343,6 @@ impl<D: Disk> Recovery<'_, D> {
                 Ok(())
             }
         }
-    }
-
-    async fn truncate_torn_write(&mut self, n: usize) -> Result<(), DiskError> {
-        if is_planted(Planted::WrongTruncation) && self.start.truncate_to.is_none() {
-            let (offset, position) = self.last_valid_write;
-            self.segments[n].roll_back(offset, position);
-        }
-        let (base, end) = (self.segments[n].base, self.segments[n].data_end);
-        let file = self.open(base, OpenMode::Write(Durability::OnSync)).await?;
-        let tail = self.storage.read_tail_block(&file, end).await?;
-        self.storage
-            .truncate_segment_file(&file, end, &tail)
-            .await?;
-        self.report.truncated_at = Some(end.0);
-        self.add_note(format!(
-            "{}: truncated at {end}; the removed data was not yet durable",
-            segment_name(base)
-        ));
-        self.last_file_len = end.block_ceil().0;
-        Ok(())
     }
 
     /// Rebuilds a segment's missing or damaged footer.
@@ -435,6 +427,8 @@ impl<D: Disk> Recovery<'_, D> {
             latch: self.damage,
             lost: self.lost,
             backups: self.backups,
+            kept: self.kept,
+            invalid_tail: self.invalid_tail,
             space: Space::of_file(self.last_file_len),
         };
         self.report
@@ -449,11 +443,8 @@ impl<D: Disk> Recovery<'_, D> {
     fn drop_all_below(&mut self, log_start: Offset) {
         let end = self.segments.back().map_or(log_start, |last| last.end);
         if end < log_start {
-            let paths = self
-                .segments
-                .iter()
-                .map(|s| self.dir.join(segment_name(s.base)));
-            self.obsolete.extend(paths);
+            let names = self.segments.iter().map(|it| segment_name(it.base));
+            self.obsolete.extend(names);
             self.segments.clear();
         }
     }
@@ -470,12 +461,9 @@ impl<D: Disk> Recovery<'_, D> {
                 .sync()
                 .await?;
         }
-        for path in std::mem::take(&mut self.obsolete) {
-            // A skip reuses and renames the temporary file of an interrupted one.
-            match self.storage.disk.remove_file(&path).await {
-                Err(error) if !error.is_not_found() => return Err(error),
-                _ => {}
-            }
+        for name in std::mem::take(&mut self.obsolete) {
+            self.remove_file(&name, Disposal::Erase(Proof::Obsolete))
+                .await?;
         }
         self.storage.disk.sync_dir(self.dir).await?;
         self.repair_start_file().await
@@ -544,6 +532,12 @@ impl<D: Disk> Recovery<'_, D> {
         self.storage
             .disk
             .open(&self.dir.join(segment_name(base)), mode)
+            .await
+    }
+
+    async fn remove_file(&self, name: &str, disposal: Disposal<'_>) -> Result<(), DiskError> {
+        self.storage
+            .remove_bytes(self.dir, name, Extent::File, disposal)
             .await
     }
 

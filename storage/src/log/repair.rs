@@ -132,7 +132,6 @@ impl<D: Disk> Shared<D> {
     pub(crate) async fn examine_remainder(
         &self,
         file: &D::File,
-        seed: u32,
         scanner: &Scanner,
     ) -> Result<TrailingData, DiskError> {
         const { assert!(TrailingData::OVERLAP <= BLOCK_LEN) };
@@ -148,7 +147,7 @@ impl<D: Disk> Shared<D> {
                 0
             };
             let bytes = page.as_ref().get(skip..).unwrap_or_default();
-            trailing.inspect(bytes, at.plus(skip), seed, scanner.expected());
+            trailing.inspect(bytes, at.plus(skip), scanner);
             at = at.plus(SCAN_READ_LEN);
         }
         Ok(trailing)

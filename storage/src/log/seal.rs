@@ -123,6 +123,7 @@ impl<D: Disk> Log<D> {
 
     /// Seals a closed segment, all of whose frames are written.
     pub(super) async fn seal(&self, base: Offset) -> Result<(), DiskError> {
+        self.set_aside_invalid_tail().await?;
         if self.shared.state.borrow().has_unsynced_writes() {
             self.sync_written().await?;
         }

@@ -1,18 +1,21 @@
 //! Keeps a copy of the records that a follower is about to truncate.
 //!
 //! They are normally uncommitted. After an unclean election, or if the leader's disk has lost data,
-//! they may be the last copy of acknowledged records. A file has the frames, followed by zeros.
+//! they may be the last copy of acknowledged records. A file has the frames, followed by zeros, or is
+//! a former segment. Only a user removes it.
 
 use super::Log;
+use super::removal::TEMPORARY_FILE;
 use super::salvage::READ_LEN;
 use crate::ReadError;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
+use crate::kept_file::KeptFile;
 use crate::position::Position;
 use millrace_model::{Frame, FrameHeader, LeaderEpoch, Offset};
 use std::ops::Range;
 
-/// The name of an unfinished file, which recovery removes.
-const TEMPORARY_FILE: &str = "set-aside.clean";
+/// The suffix of an empty file that makes the next truncation keep its segments.
+const PENDING_SUFFIX: &str = ".pending";
 
 /// A file with truncated records in a log's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +26,7 @@ pub struct TruncationBackup {
     pub to: Offset,
     /// The leader epoch of the last record.
     pub epoch: LeaderEpoch,
-    /// Whether there is evidence that records were committed. Only an operator removes such a file.
-    /// Others expire when the log start offset passes them.
+    /// Whether there is evidence that records may have been committed.
     pub is_committed: bool,
 }
 
@@ -52,6 +54,20 @@ impl TruncationBackup {
         };
         format!("{}-{}-{}.{kind}", self.from, self.to, self.epoch)
     }
+
+    pub(super) fn parse_pending(name: &str) -> Option<Self> {
+        Self::parse(name.strip_suffix(PENDING_SUFFIX)?)
+    }
+
+    pub(super) fn pending_name(&self) -> String {
+        self.name() + PENDING_SUFFIX
+    }
+
+    /// Returns the backup that the segment from `base` to `end` becomes, if it has any of the records.
+    pub(super) fn of_segment(self, base: Offset, end: Option<Offset>) -> Option<Self> {
+        let (from, to) = (base, end.unwrap_or(self.to));
+        (to > self.from.max(from)).then_some(Self { from, to, ..self })
+    }
 }
 
 impl<D: Disk> Log<D> {
@@ -64,18 +80,9 @@ impl<D: Disk> Log<D> {
         from: Offset,
         is_committed: bool,
     ) -> Result<Option<TruncationBackup>, DiskError> {
-        let Some((last, epoch)) = self.last_record(Offset(u64::MAX)).await? else {
+        let Some(backup) = self.missing_backup(from, is_committed).await? else {
             return Ok(None);
         };
-        let backup = TruncationBackup {
-            from: from.max(self.local_start()),
-            to: last.plus(1),
-            epoch,
-            is_committed,
-        };
-        if backup.from >= backup.to || self.backups().contains(&backup) {
-            return Ok(None);
-        }
         let _guard = self.shared.changes_gate.enter().await;
         let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
         let temp_path = dir.join(TEMPORARY_FILE);
@@ -88,6 +95,56 @@ impl<D: Disk> Log<D> {
         disk.sync_dir(dir).await?;
         self.shared.state.borrow_mut().backups.push(backup);
         Ok(Some(backup))
+    }
+
+    /// Like [`Log::set_aside`], but needs no free space: the next truncation renames the segments
+    /// that have these records. It must not be above [`Log::segment_start`] of `from`.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the call can be repeated.
+    pub async fn set_aside_segments(
+        &self,
+        from: Offset,
+        is_committed: bool,
+    ) -> Result<Option<TruncationBackup>, DiskError> {
+        let Some(backup) = self.missing_backup(from, is_committed).await? else {
+            return Ok(None);
+        };
+        if !self.is_partly_recovered() {
+            let _guard = self.shared.device_gate.enter().await;
+            self.write_all().await?;
+        } else if let Some((offsets, _)) = self.journal_runs().first() {
+            self.set_aside(offsets.start.max(from), is_committed)
+                .await?;
+        }
+        let dir = &self.shared.dir;
+        self.create_temporary(&dir.join(backup.pending_name()))
+            .await?;
+        self.shared.storage.disk.sync_dir(dir).await?;
+        Ok(Some(backup))
+    }
+
+    /// Returns the base offset of the segment that has `offset`.
+    #[must_use]
+    pub fn segment_start(&self, offset: Offset) -> Offset {
+        let state = self.shared.state.borrow();
+        state.segment_of(offset).map_or(offset, |it| it.base)
+    }
+
+    /// Describes the local records from `from` on, unless there are none or they are set aside.
+    async fn missing_backup(
+        &self,
+        from: Offset,
+        is_committed: bool,
+    ) -> Result<Option<TruncationBackup>, DiskError> {
+        let last = self.last_record(Offset(u64::MAX)).await?;
+        let backup = last.map(|(last, epoch)| TruncationBackup {
+            from: from.max(self.local_start()),
+            to: last.plus(1),
+            epoch,
+            is_committed,
+        });
+        Ok(backup.filter(|it| it.from < it.to && !self.backups().contains(it)))
     }
 
     /// Estimates the bytes that [`Log::set_aside`] would write.
@@ -156,19 +213,23 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().backups.clone()
     }
 
-    pub(super) async fn expire_backups(&self) {
-        for file in self.backups() {
-            if !file.is_committed && file.to <= self.log_start() {
-                self.shared
-                    .state
-                    .borrow_mut()
-                    .backups
-                    .retain(|it| *it != file);
-                // A file that remains is listed again when the log is next opened.
-                let path = self.shared.dir.join(file.name());
-                let _ = self.shared.storage.disk.remove_file(&path).await;
-            }
-        }
+    /// Returns the files that recovery has set aside.
+    #[must_use]
+    pub fn kept_files(&self) -> Vec<KeptFile> {
+        self.shared.state.borrow().kept.clone()
+    }
+
+    /// Sets aside the tail that recovery had to leave in place. The caller must hold the device gate.
+    pub(super) async fn set_aside_invalid_tail(&self) -> Result<(), DiskError> {
+        let Some(tail) = self.shared.state.borrow().invalid_tail.clone() else {
+            return Ok(());
+        };
+        let kept = self.shared.storage.set_aside_tail(&self.shared.dir, &tail);
+        let kept = Box::pin(kept).await?;
+        let mut state = self.shared.state.borrow_mut();
+        state.invalid_tail = None;
+        state.kept.push(kept);
+        Ok(())
     }
 
     /// Lists the segment files that can have records from `from` on.

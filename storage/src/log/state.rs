@@ -4,6 +4,7 @@
 mod append;
 
 use super::last_block::BoundaryFrame;
+use super::recover::InvalidTail;
 use super::relocate::PauseState;
 use super::set_aside::TruncationBackup;
 use super::tiers::Tiering;
@@ -11,6 +12,7 @@ use crate::Latch;
 use crate::appender::{Appender, WriteHeaderState};
 use crate::disk::Disk;
 use crate::journal::LogProgress;
+use crate::kept_file::KeptFile;
 use crate::lost_file::LostRange;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
@@ -77,6 +79,9 @@ pub(crate) struct State<D: Disk> {
     /// Records that were damaged and are skipped.
     pub(crate) lost: Vec<LostRange>,
     pub(super) backups: Vec<TruncationBackup>,
+    pub(super) kept: Vec<KeptFile>,
+    /// Must be set aside before anything is written after the log's end.
+    pub(super) invalid_tail: Option<InvalidTail>,
     /// Maps a damaged segment and an offset to the next intact frame's base offset and position.
     pub(super) salvage_index: BTreeMap<(Offset, Offset), (Offset, Position)>,
     /// The clock when the log was opened.
@@ -158,6 +163,8 @@ pub(crate) struct RecoveredLog<D: Disk> {
     pub(crate) has_lost_generation: bool,
     pub(crate) latch: Option<Latch>,
     pub(crate) backups: Vec<TruncationBackup>,
+    pub(crate) kept: Vec<KeptFile>,
+    pub(crate) invalid_tail: Option<InvalidTail>,
     pub(crate) lost: Vec<LostRange>,
     pub(crate) space: Space,
 }
@@ -209,7 +216,9 @@ impl<D: Disk> State<D> {
             backups: recovered.backups,
             salvage_index: BTreeMap::new(),
             opened_at: now,
-            needs_repair: false,
+            needs_repair: recovered.invalid_tail.is_some(),
+            invalid_tail: recovered.invalid_tail,
+            kept: recovered.kept,
             probe_at: now,
             is_full_reported: false,
             truncating: None,
@@ -277,7 +286,9 @@ impl<D: Disk> State<D> {
         }
         self.space = recovered.space;
         // Recovery has truncated the remains of any failed write.
-        self.needs_repair = false;
+        self.needs_repair = recovered.invalid_tail.is_some();
+        self.invalid_tail = recovered.invalid_tail;
+        (self.backups, self.kept) = (recovered.backups, recovered.kept);
         (self.unsynced_bytes, self.unsynced_since) = (0, None);
         (self.boundary, self.deferred) = (None, None);
         self.flush_end = Offset::ZERO;

@@ -12,7 +12,7 @@ use crate::disk::{Disk, DiskError};
 use crate::planted::{Planted, is_planted};
 use crate::producers::ProducerSnapshot;
 use crate::start_file::StartFile;
-use crate::{ChangeError, Latch, ReadError};
+use crate::{ChangeError, Latch, OpenError, ReadError};
 use millrace_model::Offset;
 
 /// The largest possible log start offset. It leaves room for the following offsets in a record
@@ -234,20 +234,23 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), DiskError> {
         let shared = &self.shared;
         shared.storage.files.close_log(shared.number.get());
-        let (seed, now) = {
-            let state = shared.state.borrow();
-            (state.seed, state.clock)
-        };
-        let is_repairing = repair_plan.is_some();
-        let (recovered, _) = recover(
+        let (now, is_tiered) = (shared.state.borrow().clock, self.settings().tiers());
+        let (is_repairing, dir) = (repair_plan.is_some(), shared.dir.as_path());
+        let recovered = recover(
             &shared.storage,
-            &shared.dir,
-            seed,
+            (shared.id, dir),
             now,
-            self.settings().tiers(),
+            is_tiered,
             repair_plan,
-        )
-        .await?;
+        );
+        let (recovered, _) = recovered.await.map_err(|error| match error {
+            OpenError::Disk(error) => error,
+            misplaced @ OpenError::Misplaced(_) => DiskError {
+                operation: "recover",
+                path: dir.to_owned(),
+                source: std::io::Error::other(misplaced.to_string()),
+            },
+        })?;
         shared
             .storage
             .cache

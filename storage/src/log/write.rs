@@ -356,6 +356,7 @@ impl<D: Disk> Log<D> {
 
     /// Truncates anything that a failed write may have left after the written end.
     async fn repair_tail(&self) -> Result<(), DiskError> {
+        self.set_aside_invalid_tail().await?;
         let (position, tail, has_file) = {
             let state = self.shared.state.borrow();
             let position = state.appender.written().clone();

@@ -211,8 +211,7 @@ impl Incarnation {
             Ok(opened) => opened,
             Err(error) => {
                 trace!(self.world, "cannot open {}: {error}", plan.name);
-                let OpenError::Disk(disk) = &error;
-                let is_expected = self.is_expected(disk);
+                let is_expected = matches!(&error, OpenError::Disk(it) if self.is_expected(it));
                 ensure!(is_expected, "cannot open {}: {error}", plan.name);
                 return Ok(None);
             }

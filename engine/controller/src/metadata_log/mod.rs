@@ -121,7 +121,9 @@ impl MetadataLogError {
     pub const fn is_corruption(&self) -> bool {
         matches!(
             self,
-            Self::Damaged(_) | Self::Read(ReadError::Damaged { .. })
+            Self::Damaged(_)
+                | Self::Read(ReadError::Damaged { .. })
+                | Self::Open(OpenError::Misplaced(_))
         )
     }
 }

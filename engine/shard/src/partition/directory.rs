@@ -11,7 +11,7 @@ use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_net::Spinner;
 use millrace_replication::Rejection;
 use millrace_storage::disk::{IoQueue, ShardDisk};
-use millrace_storage::{HighWatermarks, Storage};
+use millrace_storage::{HighWatermarks, Storage, StoredHighWatermark};
 
 use super::{DeviceWatch, JournalGroup, Journaling, PartitionLog};
 use crate::budget::MemoryBudget;
@@ -47,6 +47,8 @@ pub struct Directory {
     pub(crate) high_watermarks_changed: Cell<bool>,
     /// Whether they are being written.
     pub(crate) is_storing: Cell<bool>,
+    /// Whether a task waits to write them ahead of their schedule.
+    pub(crate) is_store_requested: Cell<bool>,
     /// Permits for the rebuilds that can wait.
     pub(super) rebuilds: MemoryBudget,
     /// Permits for a local read of a [leader check](super::leader_check).
@@ -85,6 +87,7 @@ impl Directory {
             high_watermarks: RefCell::default(),
             high_watermarks_changed: Cell::new(false),
             is_storing: Cell::new(false),
+            is_store_requested: Cell::new(false),
             rebuilds: MemoryBudget::new(MAX_CONCURRENT_REBUILDS, usize::MAX),
             checks: MemoryBudget::new(MAX_CONCURRENT_CHECKS, usize::MAX),
             requests,
@@ -110,11 +113,12 @@ impl Directory {
 
     /// Returns an offset below which a log is known to have had committed records.
     pub(crate) fn stored_high_watermark(&self, log: LogId) -> Offset {
-        let stored = self.high_watermarks.borrow();
-        stored
-            .as_ref()
-            .and_then(|it| it.get(&log).copied())
-            .unwrap_or_default()
+        self.high_watermark_entry(log)
+            .map_or(Offset::ZERO, |it| it.offset)
+    }
+
+    pub(crate) fn high_watermark_entry(&self, log: LogId) -> Option<StoredHighWatermark> {
+        self.high_watermarks.borrow().as_ref()?.get(&log).copied()
     }
 
     /// Returns whether the directory has not failed.

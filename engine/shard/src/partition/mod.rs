@@ -93,7 +93,7 @@ use report_filter::ReportFilter;
 pub(crate) use role::BucketEnd;
 use role::RoleState;
 pub use sequences::{stamp_of, stamp_of_frame};
-pub(crate) use sources::{CopyResponse, OtherReplica, OtherReplicas, Sources};
+pub(crate) use sources::{CopyResponse, EpochMark, OtherReplica, OtherReplicas, Sources};
 use stats::PartitionStats;
 pub use stats::ProducedTotals;
 use tier_status::UploadLink;

@@ -31,16 +31,17 @@ impl Partition {
             .then(|| Sources::new(replicas, self.id, Rc::clone(&self.repair.outages)))
     }
 
-    /// Returns whether the leader has this log's record at `offset`, or `None` if it cannot be
-    /// asked. An earlier release is trusted.
-    pub(super) async fn leader_has(&self, offset: Offset) -> Option<bool> {
-        match self.log.epoch_at(offset) {
-            Some(epoch) => self.leader_has_in(offset, epoch).await,
-            None => Some(true),
-        }
+    /// Returns the start of the leader's local log, or `None` if it cannot be asked.
+    pub(super) async fn leader_start(&self) -> Option<Offset> {
+        let replicas = self.context.other_replicas.get()?;
+        let log = replicas
+            .describe(replicas.leader(self.id)?, self.id)
+            .await?;
+        Some(log.start)
     }
 
-    /// Like [`Self::leader_has`], for a record of `epoch`.
+    /// Returns whether the leader has the record of `epoch` at `offset`, or `None` if it cannot be
+    /// asked. An earlier release is trusted.
     pub(super) async fn leader_has_in(&self, offset: Offset, epoch: LeaderEpoch) -> Option<bool> {
         let Some(replicas) = self.context.other_replicas.get() else {
             return Some(true);

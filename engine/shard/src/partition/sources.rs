@@ -2,12 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::BoxedLocal;
-use millrace_model::{BrokerId, ErrorCode, GapCause, LogId, Offset, sort};
+use millrace_model::{BrokerId, ErrorCode, GapCause, LeaderEpoch, LogId, Offset, sort};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{CopyRequest, CopyResult, ReplicaSource, Replicas};
@@ -48,8 +49,20 @@ pub(crate) trait OtherReplicas {
     /// Reads frames from the bucket, if the topic is tiered.
     fn read_bucket(&self, log: LogId, request: CopyRequest) -> CopyResponse;
 
+    /// Returns whether a later leader may have begun without committed records of these epochs.
+    fn may_have_lost(&self, log: LogId, epochs: &RangeInclusive<LeaderEpoch>) -> bool;
+
     /// Returns whether the topic prefers a loss to waiting for a replica.
     fn accepts_loss(&self, log: LogId) -> bool;
+}
+
+/// Records that the leader of `epoch` may have lacked committed records of the epochs before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct EpochMark {
+    pub(crate) log: LogId,
+    pub(crate) epoch: LeaderEpoch,
+    /// The first of those epochs.
+    pub(crate) lacks_from: LeaderEpoch,
 }
 
 /// A replica on another broker.
@@ -317,6 +330,10 @@ mod tests {
 
         fn read_bucket(&self, _: LogId, request: CopyRequest) -> CopyResponse {
             Box::pin(ready(Ok(Err(GapCause::Missing.until(request.offsets.end)))))
+        }
+
+        fn may_have_lost(&self, _: LogId, _: &RangeInclusive<LeaderEpoch>) -> bool {
+            false
         }
 
         fn accepts_loss(&self, _: LogId) -> bool {

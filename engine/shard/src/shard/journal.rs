@@ -90,22 +90,28 @@ fn plan(group: &JournalGroup, epoch: LeaderEpoch, memory: usize) -> JournalPlan 
     }
 }
 
-/// Drains the journals of other shard counts into their logs and removes them. Must run before any
-/// log is opened.
+/// Drains the journals of other shard counts, and those under another journal's name, into their logs
+/// and removes them. Must run before any log is opened.
 #[boxed]
 pub async fn drain_others(
     storage: &Storage<ShardDisk>,
     group: &JournalGroup,
 ) -> Result<(), JournalError> {
     let journals = storage.journals().await.map_err(JournalError::from_error)?;
-    let is_other = |journal: &u32| !group.is_current(*journal);
-    for journal in journals.into_iter().filter(is_other) {
+    for journal in journals {
+        if group.is_current(journal) {
+            let log = storage.any_log_in_journal(journal).await;
+            let Some(log) = log.filter(|it| !group.belongs_in(*it, journal)) else {
+                continue;
+            };
+            millrace_log::error!(journal, %log, "the journal is misplaced: it has the records of logs that use another one");
+        }
         let drained = storage.drain_journal(journal, clock::timestamp()).await;
         let drained = drained.map_err(JournalError::from_error)?;
         millrace_log::info!(
             journal,
             logs = drained.logs,
-            "moved the records of a journal for another core count or release to their logs"
+            "moved the records of a journal for other shards or another release to their logs"
         );
         if drained.is_damaged {
             millrace_log::error!(

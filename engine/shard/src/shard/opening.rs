@@ -1,5 +1,7 @@
 //! Opens partitions on first use, and removes them when their topic is deleted.
 
+mod misplaced;
+
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,7 +18,9 @@ use millrace_storage::{OpenError, RecoveryReport, ReplicaCount};
 use super::access::affects_access;
 use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::affects_quotas;
-use super::recovery::{Candidates, high_watermarks, repair_only_replica};
+use super::recovery::{
+    Candidates, high_watermarks, repair_only_replica, unverified_epochs, warnings,
+};
 use super::{Shard, dynamic, partition_count};
 use crate::budget::Permit;
 use crate::clock;
@@ -198,7 +202,11 @@ impl Shard {
                     NamedKind::Group | NamedKind::ClientMetrics => {}
                 },
                 Changed::TopicCreated(id) => self.open_replicas(Some(*id)),
-                Changed::Partition { log, .. } => self.partition_changed(*log),
+                Changed::Partition { log, .. } => {
+                    self.partition_changed(*log);
+                    high_watermarks::store_if_below_min_in_sync(self, *log);
+                    unverified_epochs::mark_if_unclean(self, *log);
+                }
                 Changed::Broker(_) | Changed::BrokerUnregistered(_) => brokers_changed = true,
                 Changed::Cluster
                 | Changed::Acls
@@ -362,16 +370,28 @@ async fn recover(
         ReplicaCount::Unknown
     };
     high_watermarks::load(shard, &directory).await;
-    let result = directory
-        .storage()
-        .open_replica(
-            id,
-            log_settings(settings, id),
-            epoch,
-            clock::timestamp(),
-            copies,
-        )
-        .await;
+    let settings = log_settings(settings, id);
+    let open_log = async || {
+        let (storage, settings) = (directory.storage(), Rc::clone(&settings));
+        let opened = storage.open_replica(id, settings, epoch, clock::timestamp(), copies);
+        let (log, report) = opened.await?;
+        if is_only_replica() {
+            Box::pin(misplaced::check_elsewhere(&directory, &log)).await?;
+        }
+        Ok((log, report))
+    };
+    let result = loop {
+        match open_log().await {
+            Err(OpenError::Misplaced(files)) if copies != ReplicaCount::Single => {
+                match Box::pin(misplaced::set_aside(shard, &directory, id, &files)).await {
+                    Ok(true) => {}
+                    Ok(false) => break Err(OpenError::Misplaced(files)),
+                    Err(error) => break Err(error),
+                }
+            }
+            result => break result,
+        }
+    };
     shard
         .directories()
         .record_opening(id, result.as_ref().err());
@@ -412,10 +432,12 @@ async fn recover(
             }
             shard.assign(&partition);
             partition.record_problem();
+            warnings::record_opening(shard, &partition);
             partition.queue_if_journaled();
             Ok(partition)
         }
         Err(error) => Err(reject(
+            shard,
             &partition_name(&shard.metadata.name(id.topic), id),
             &error,
         )),
@@ -443,7 +465,10 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
     shard.maintenance.record_deadline(id, clock::timestamp());
 }
 
-fn reject(name: &str, error: &OpenError) -> Rejection {
+fn reject(shard: &Shard, name: &str, error: &OpenError) -> Rejection {
+    if let OpenError::Misplaced(files) = error {
+        return misplaced::reject(shard, name, files);
+    }
     millrace_log::error!(partition = name, %error, "a log cannot be opened");
     let message = format!("the log of {name} cannot be opened: {error}");
     Rejection::new(ErrorCode::KafkaStorageError, message)
@@ -457,7 +482,7 @@ fn log_recovery_report(name: &str, report: &RecoveryReport) {
         millrace_log::warn!(
             partition = name,
             bytes,
-            "truncated a torn tail that was not yet durable"
+            "truncated a tail that no later write confirms"
         );
     }
     for note in &report.notes {

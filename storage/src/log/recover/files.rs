@@ -2,19 +2,23 @@
 //! leftovers from compaction, truncation and retention.
 
 use super::Recovery;
+use crate::OpenError;
 use crate::disk::{Disk, DiskError, Durability, OpenMode};
 use crate::footer::Trailer;
+use crate::kept_file::KeptFile;
 use crate::layout::{
     CHECKPOINT_FILE, CLEAN_SUFFIX, DAMAGED_SUFFIX, KEEP_MARKER_SUFFIX, LOST_FILE, NEW_LOST_FILE,
     NEW_START_FILE, START_FILE, START_MARKER_SUFFIX, damaged_name, offset_in, segment_base,
     segment_name, start_marker_name,
 };
+use crate::log::misplaced::Recycling;
+use crate::log::removal::{Disposal, Proof};
 use crate::log::seal::SPARE_SUFFIX;
 use crate::log::set_aside::TruncationBackup;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::segment::{Segment, Stage};
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{LogId, Offset, Timestamp};
 use std::ops::Range;
 
 /// A segment file and its trailer, if it has a valid one.
@@ -39,6 +43,14 @@ impl<D: Disk> Recovery<'_, D> {
                 self.backups.push(file);
                 continue;
             }
+            if let Some(backup) = TruncationBackup::parse_pending(&entry.name) {
+                self.pending_backups.push(backup);
+                continue;
+            }
+            if let Some(file) = KeptFile::parse(&entry.name) {
+                self.kept.push(file);
+                continue;
+            }
             self.has_checkpoint |= entry.name == CHECKPOINT_FILE;
             match segment_base(&entry.name) {
                 Some(base) if !entry.is_dir => bases.push(base),
@@ -50,7 +62,7 @@ impl<D: Disk> Recovery<'_, D> {
                     || entry.name.ends_with(SPARE_SUFFIX)
                     || entry.name.ends_with(CLEAN_SUFFIX) =>
                 {
-                    self.obsolete.push(path);
+                    self.obsolete.push(entry.name);
                 }
                 _ => self.add_note(format!("{} is not a log file", path.display())),
             }
@@ -70,6 +82,38 @@ impl<D: Disk> Recovery<'_, D> {
             files.push(SegmentFile { base, trailer });
         }
         Ok(files)
+    }
+
+    /// Checks the origin of each file that recovery could change or remove, and has not validated.
+    pub(super) async fn check_placement(
+        &self,
+        id: LogId,
+        files: &[SegmentFile],
+    ) -> Result<(), OpenError> {
+        let unsealed = files.iter().filter(|it| it.trailer.is_none());
+        let mut names = Vec::from_iter(unsealed.map(|it| segment_name(it.base)));
+        names.extend(self.has_lost_start.then(|| START_FILE.to_owned()));
+        names.extend(self.has_lost_file.then(|| LOST_FILE.to_owned()));
+        names.extend_from_slice(&self.obsolete);
+        let markers = self.start_markers.iter().copied();
+        let recycling = Recycling {
+            last: files.last().map(|it| it.base),
+            deleted_below: match files {
+                [only] if !self.has_lost_start => {
+                    let recorded = markers.fold(self.start.local_start(), Offset::max);
+                    recorded.min(only.base)
+                }
+                _ => files.first().map_or(Offset::ZERO, |it| it.base),
+            },
+        };
+        let (storage, log) = (self.storage, (id, self.dir));
+        let mut misplaced = storage.find_misplaced(log, &names, recycling).await?;
+        if misplaced.is_empty() {
+            return Ok(());
+        }
+        let backups = Vec::from_iter(self.backups.iter().map(TruncationBackup::name));
+        misplaced.extend(storage.find_misplaced(log, &backups, recycling).await?);
+        Err(OpenError::Misplaced(misplaced))
     }
 
     /// Removes segments that were merged into an earlier compacted segment but survived a crash.
@@ -102,15 +146,13 @@ impl<D: Disk> Recovery<'_, D> {
                 .await?;
             for &(_, base) in sources {
                 let name = segment_name(base);
-                let path = self.dir.join(&name);
                 if scanned.scanner.expected() >= end {
-                    self.storage.disk.remove_file(&path).await?;
+                    self.remove_file(&name, Disposal::Erase(Proof::Compacted))
+                        .await?;
                     self.add_note(format!("{name}: left over from a compaction, removed"));
                 } else {
                     let backup_name = damaged_name(base, Position::ZERO);
-                    self.storage
-                        .disk
-                        .rename(&path, &self.dir.join(&backup_name))
+                    self.remove_file(&name, Disposal::Keep(&backup_name))
                         .await?;
                     self.add_note(format!(
                         "{name}: its compacted copy is damaged, so it is kept as {backup_name}"
@@ -128,20 +170,42 @@ impl<D: Disk> Recovery<'_, D> {
         mut files: Vec<SegmentFile>,
     ) -> Result<Vec<SegmentFile>, DiskError> {
         if let Some(to) = self.start.truncate_to {
+            let mut next_base = None;
             while let Some(file) = files.pop_if(|file| file.base >= to) {
-                self.storage
-                    .disk
-                    .remove_file(&self.dir.join(segment_name(file.base)))
-                    .await?;
-                self.storage.disk.sync_dir(self.dir).await?;
+                let end = file.trailer.map(|it| it.next).or(next_base);
+                self.remove_truncated(file.base, end).await?;
+                next_base = Some(file.base);
             }
+            let markers = self
+                .pending_backups
+                .iter()
+                .map(TruncationBackup::pending_name);
+            self.obsolete.extend(markers);
         }
         let live = self.first_retained(&files);
-        let obsolete_paths = files
-            .drain(..live)
-            .map(|file| self.dir.join(segment_name(file.base)));
-        self.obsolete.extend(obsolete_paths);
+        self.obsolete
+            .extend(files.drain(..live).map(|file| segment_name(file.base)));
         Ok(files)
+    }
+
+    /// Durably removes a segment above the pending truncation, or keeps it as a backup.
+    async fn remove_truncated(
+        &mut self,
+        base: Offset,
+        end: Option<Offset>,
+    ) -> Result<(), DiskError> {
+        let (name, pending) = (segment_name(base), self.pending_backups.iter());
+        let backups = pending.filter_map(|it| it.of_segment(base, end));
+        let Some(backup) = backups.max_by_key(|it| it.is_committed) else {
+            self.remove_file(&name, Disposal::Erase(Proof::Truncated))
+                .await?;
+            return self.storage.disk.sync_dir(self.dir).await;
+        };
+        self.remove_file(&name, Disposal::Keep(&backup.name()))
+            .await?;
+        self.backups.retain(|it| *it != backup);
+        self.backups.push(backup);
+        Ok(())
     }
 
     /// Returns the index of the first segment to keep, normally the one that contains the local
@@ -173,7 +237,7 @@ impl<D: Disk> Recovery<'_, D> {
     pub(super) fn missing_start(&mut self, is_tiered: bool) -> Option<Offset> {
         let first = self.segments.front().map(|segment| segment.base);
         let stale = self.start_markers.iter().filter(|it| Some(**it) != first);
-        let stale = stale.map(|it| self.dir.join(start_marker_name(*it)));
+        let stale = stale.map(|it| start_marker_name(*it));
         self.obsolete.extend(stale);
         let markers = self.start_markers.iter().filter(|it| Some(**it) <= first);
         let recorded = self.start.local_start().max(self.log_start_seen);

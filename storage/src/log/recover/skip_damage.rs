@@ -16,13 +16,14 @@ use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::filler::{Damage, Filler};
 use crate::layout::{LOST_FILE, NEW_LOST_FILE, damaged_name, segment_name};
 use crate::lost_file::{self, LostRange, MAX_LOST_FILE_LEN};
+use crate::position::Position;
 use crate::recovery::{Decision, Role, Truncation, decide};
 use crate::storage::Shared;
 use millrace_model::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The I/O size for copying and overwriting.
+/// The I/O size for overwriting.
 const CHUNK_LEN: usize = 1 << 20;
 
 /// The state of a recovery that skips damage.
@@ -205,42 +206,30 @@ impl<D: Disk> Recovery<'_, D> {
         Ok(())
     }
 
-    /// Copies the damaged bytes to a separate file, unless it already exists or the disk is full.
+    /// Copies the damaged blocks to a separate file, unless a skip that a crash interrupted has.
     async fn back_up_damaged(
         &self,
         file: &D::File,
         base: Offset,
         damage: &Damage,
     ) -> Result<(), DiskError> {
-        let disk = &self.storage.disk;
-        let path = self.dir.join(damaged_name(base, damage.bytes.start));
-        let copying = async {
-            let mode = OpenMode::CreateNew(Durability::OnSync);
-            let copy = disk.open(&path, mode).await?;
-            let from = damage.bytes.start.block_floor();
-            let (mut at, end) = (from, damage.bytes.end.block_ceil());
-            while at < end {
-                let len = end.since(at).min(CHUNK_LEN);
-                let page = file.read_at(at.0, len).await?;
-                if page.as_ref().is_empty() {
-                    break;
-                }
-                let page = self.storage.page_of(page.as_ref());
-                copy.write_at(&page, at.since(from) as u64).await?;
-                at = at.plus(len);
-            }
-            copy.sync().await
-        };
-        match copying.await {
-            // The copy is from a skip that a crash interrupted.
-            Err(error) if error.source.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
-            Err(error) if error.is_full() => {
-                // The file may not have been created.
-                let _ = disk.remove_file(&path).await;
-                Ok(())
-            }
-            result => result,
+        let name = damaged_name(base, damage.bytes.start);
+        let entries = self.storage.disk.list(self.dir).await?;
+        if entries.iter().any(|it| it.name == name) {
+            return Ok(());
         }
+        // The new footer overwrites whatever follows a range at the end of the segment.
+        let end = match self.ends_at(base, damage.offsets.end) {
+            true => Position(file.len().await?).max(damage.bytes.end),
+            false => damage.bytes.end,
+        };
+        let blocks = damage.bytes.start.block_floor()..end.block_ceil();
+        self.storage.copy_bytes(file, blocks, self.dir, &name).await
+    }
+
+    fn ends_at(&self, base: Offset, offset: Offset) -> bool {
+        let n = self.segments.iter().position(|it| it.base == base);
+        n.is_some_and(|n| self.role_of(n) == Role::Inner { next_base: offset })
     }
 
     async fn record_lost(&mut self, lost: LostRange) -> Result<(), DiskError> {

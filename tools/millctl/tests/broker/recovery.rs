@@ -215,3 +215,90 @@ fn a_damaged_journal_is_restored() {
     broker.restart();
     assert_eq!(run(&broker, "consume orders", ""), expected);
 }
+
+#[test]
+fn swapped_folders_are_named_and_served_once_they_are_moved_back() {
+    let mut broker = TestBroker::start_with(&[]);
+    let orders = broker.data_dir().join(format!("logs/{}-0", fill(&broker)));
+    run(&broker, "topic create refunds --partitions 1", "");
+    run(&broker, "produce refunds", "r\n");
+    let folders = fs::read_dir(broker.data_dir().join("logs")).unwrap();
+    let refunds = folders
+        .map(|it| it.unwrap().path())
+        .find(|it| *it != orders);
+    let (refunds, temporary) = (refunds.unwrap(), orders.with_extension("swap"));
+    let swap = || {
+        for (from, to) in [
+            (&orders, &temporary),
+            (&refunds, &orders),
+            (&temporary, &refunds),
+        ] {
+            fs::rename(from, to).unwrap();
+        }
+    };
+    broker.stop();
+    swap();
+    broker.restart();
+    wait_for_health(
+        &broker,
+        &[
+            "log of orders-0 cannot be opened",
+            "(refunds-0)",
+            "(orders-0)",
+        ],
+    );
+    broker.stop();
+    swap();
+    broker.restart();
+    assert_eq!(run(&broker, "consume orders", ""), "a\nb\n");
+    assert_eq!(run(&broker, "consume refunds", ""), "r\n");
+}
+
+#[test]
+fn a_corrupt_last_write_is_reported_until_it_is_purged() {
+    let mut broker = TestBroker::start_with(&["--journal", "off"]);
+    let id = fill(&broker);
+    broker.stop();
+    let segment = broker
+        .data_dir()
+        .join(format!("logs/{id}-0/00000000000000000000.log"));
+    let mut bytes = fs::read(&segment).unwrap();
+    // Without the header that the shutdown has added, nothing confirms the records.
+    let writes = (0..bytes.len())
+        .step_by(16)
+        .filter(|at| bytes[*at..].starts_with(b"MRW1"));
+    let writes = Vec::from_iter(writes);
+    for at in writes {
+        bytes[at + 20] ^= 1;
+    }
+    fs::write(&segment, bytes).unwrap();
+    broker.restart();
+    wait_for_health(
+        &broker,
+        &["orders-0 from offset 0 on is corrupt and set aside"],
+    );
+    broker.stop();
+    let entry = format!("{id}-0/0.0.corrupt");
+    assert!(run(&broker, "log set-aside DIR", "").starts_with(&entry));
+    let exported = run(&broker, &format!("log set-aside DIR --export {entry}"), "");
+    assert_eq!(exported.lines().count(), 2, "{exported}");
+    run(&broker, &format!("log set-aside DIR --purge {entry}"), "");
+    assert_eq!(
+        run(&broker, "log set-aside DIR", ""),
+        "nothing is set aside\n"
+    );
+}
+
+/// Waits until `cluster health` prints all these texts.
+fn wait_for_health(broker: &TestBroker, texts: &[&str]) {
+    let mut report = String::new();
+    for _ in 0..1000 {
+        let health = broker.run(&["cluster", "health"], b"");
+        report = String::from_utf8_lossy(&health.stdout).into_owned();
+        if texts.iter().all(|it| report.contains(it)) {
+            return;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
+    panic!("{report}");
+}

@@ -127,12 +127,12 @@ async fn open(
         .await;
     let (log, report) = match opened {
         Ok(opened) => opened,
-        Err(OpenError::Disk(error)) => {
+        Err(error) => {
             trace!(world, "not opened: {error}");
-            let is_allowed = if error.is_full() {
-                allowed.full
-            } else {
-                allowed.errors
+            let is_allowed = match &error {
+                OpenError::Disk(error) if error.is_full() => allowed.full,
+                OpenError::Disk(_) => allowed.errors,
+                OpenError::Misplaced(_) => false,
             };
             ensure!(is_allowed, "not opened: {error}");
             return Ok(None);

@@ -51,6 +51,11 @@ pub async fn open(
     // early.
     let advertised_end = partition
         .advertised_end()
+        .or_else(|| {
+            // The end stays unknown until a replica returns, but the committed records are readable.
+            let known = partition.high_watermark();
+            (partition.is_below_min_in_sync() && start < known).then(|| known.plus(1))
+        })
         .ok_or_else(high_watermark_unknown)?;
     check_offset(partition, start, advertised_end)?;
     // A transaction may stay open for a long time.

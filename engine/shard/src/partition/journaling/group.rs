@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use millrace_config::config::JournalUse;
-use millrace_model::{ShardCount, ShardId};
+use millrace_model::{LogId, ShardCount, ShardId};
 use millrace_storage::SharedJournal;
 
 use super::policy::Policy;
@@ -70,6 +70,11 @@ impl JournalGroup {
     /// Returns whether the journal `number` belongs to any group of this broker.
     pub(crate) fn is_current(&self, number: u32) -> bool {
         number / ID_STRIDE == self.number() / ID_STRIDE
+    }
+
+    /// Returns whether `log` belongs in the journal `number` of this broker.
+    pub(crate) fn belongs_in(&self, log: LogId, number: u32) -> bool {
+        u32::from(log.shard(self.shards).0 % JOURNALS) == number % ID_STRIDE
     }
 
     /// Returns the number of shards of the broker.

@@ -29,7 +29,7 @@ use crate::partition::companions::SharingLogs;
 use crate::partition::dirty::DirtyList;
 use crate::partition::problems::LogProblems;
 use crate::partition::remote::RemoteReads;
-use crate::partition::{OtherReplicas, Partition};
+use crate::partition::{EpochMark, OtherReplicas, Partition};
 use crate::refused_sequences::RejectedSequences;
 
 /// Maximum unwritten bytes from a shard's catch-up streams, which is what a live write can find
@@ -107,6 +107,10 @@ pub struct ReplicaContext {
     pub problems: LogProblems,
     pub(crate) follower_waits: FollowerWaits,
     pub(crate) sharing_logs: SharingLogs,
+    /// The marks of unverified epochs that are not stored yet. `None` while no task stores any.
+    pub(crate) pending_marks: RefCell<Option<Vec<EpochMark>>>,
+    /// The warnings about files that logs had set aside when they were last opened.
+    pub(crate) warnings_at_opening: RefCell<BTreeMap<LogId, Vec<String>>>,
     /// The tiered partitions whose leader recovery is running.
     pub(crate) recoveries: RefCell<BTreeSet<LogId>>,
     /// The time of the first failure and the last error of those that fail.
@@ -147,6 +151,8 @@ impl ReplicaContext {
             problems: LogProblems::default(),
             follower_waits: FollowerWaits::default(),
             sharing_logs: SharingLogs::default(),
+            pending_marks: RefCell::default(),
+            warnings_at_opening: RefCell::default(),
             recoveries: RefCell::default(),
             failed_recoveries: RefCell::default(),
             started_at: millrace_runtime::now(),

@@ -5,6 +5,7 @@ use millrace_replication::partition::Position;
 use millrace_storage::{Latch, ReplicaRun};
 
 use super::recovery::ChangeResult;
+use super::removal::Removal;
 use crate::clock;
 use crate::partition::Partition;
 
@@ -74,8 +75,8 @@ impl Partition {
     /// Truncates a log that is about to be led in `epoch`.
     pub(crate) async fn truncate_diverged(&self, epoch: LeaderEpoch, to: Offset) -> ChangeResult {
         let truncate = async {
-            self.set_aside(to, false).await?;
-            Ok(self.log.truncate(to).await?)
+            self.remove_records(Removal::Diverged(to), &|| true).await?;
+            Ok(())
         };
         self.change_before_leading(epoch, truncate).await
     }

@@ -9,6 +9,7 @@
 mod comparison;
 mod effects;
 mod recovery;
+mod removal;
 mod sessions;
 mod status;
 mod tiering;
@@ -69,8 +70,6 @@ pub(super) struct RoleState {
     awaits_comparison: Cell<bool>,
     /// The leader epoch whose recovery appends its markers only after that comparison.
     deferred_markers: Cell<Option<LeaderEpoch>>,
-    /// The offset of a postponed reset that would remove committed records which the leader lacks.
-    postponed_reset: Cell<Option<Offset>>,
     /// How often the pending truncation has been postponed.
     postponements: Cell<u32>,
     /// Whether a leader has verified this log since it was opened.
@@ -107,7 +106,6 @@ impl RoleState {
             is_assigned_leader: Cell::new(false),
             awaits_comparison: Cell::new(false),
             deferred_markers: Cell::new(None),
-            postponed_reset: Cell::new(None),
             postponements: Cell::new(0),
             has_followed: Cell::new(false),
             incoming: RefCell::default(),
@@ -173,6 +171,7 @@ impl Partition {
         }
         if let Some(replica) = self.role.replica.borrow_mut().as_mut() {
             replica.await_comparison(self.role.awaits_comparison.get());
+            replica.restore_high_watermark(self.restored_high_watermark());
             if self.shares_in_sync() {
                 replica.share_in_sync();
             }

@@ -12,6 +12,7 @@ use millrace_model::{
 use millrace_replication::partition::{Input, LogView, Replica, Role};
 use millrace_storage::{ProducerSnapshot, TieredStart};
 
+use super::removal::{Removal, StoreCopy};
 use crate::clock;
 use crate::partition::Partition;
 
@@ -39,16 +40,7 @@ impl Partition {
         epoch: LeaderEpoch,
         bucket: &BucketEnd,
     ) -> Result<(), Box<dyn Error>> {
-        let change = async {
-            if bucket.has_diverged {
-                // A disk that was older than the store may have acknowledged these records.
-                self.set_aside(self.log.tier().end, true).await?;
-            }
-            if !self.is_contiguous_with(bucket) {
-                self.set_aside_unstored(bucket.tier.end).await?;
-            }
-            self.adopt(epoch, bucket).await
-        };
+        let change = self.continue_after(epoch, bucket, StoreCopy::Unchecked);
         self.change_before_leading(epoch, change).await
     }
 
@@ -81,12 +73,21 @@ impl Partition {
         result
     }
 
-    /// Like [`Self::reconcile`], for a replica that has no role.
+    /// Like [`Self::reconcile`], for a replica that has no role, and has read its uploaded records.
     pub(crate) async fn adopt(
         &self,
         epoch: LeaderEpoch,
         bucket: &BucketEnd,
     ) -> Result<(), Box<dyn Error>> {
+        self.continue_after(epoch, bucket, StoreCopy::Intact).await
+    }
+
+    async fn continue_after(
+        &self,
+        epoch: LeaderEpoch,
+        bucket: &BucketEnd,
+        store_copy: StoreCopy,
+    ) -> ChangeResult {
         let tier = bucket.tier;
         self.role.deferred_markers.set(None);
         // A pending write that fails would shorten the log after the comparison.
@@ -100,7 +101,12 @@ impl Partition {
                 epochs: bucket.epochs.clone(),
                 producers: ProducerSnapshot::with_open_transactions(tier.end, open),
             };
-            self.log.restore_tiered(start).await?;
+            let removal = Removal::Superseded {
+                start: &start,
+                diverged_at: bucket.has_diverged.then(|| self.log.tier().end),
+                store_copy,
+            };
+            self.remove_records(removal, &|| true).await?;
             self.memory.release_all();
             millrace_log::info!(partition = self.name(), %local_end, end = %tier.end, "the log continues at the end of the remote tier");
         }

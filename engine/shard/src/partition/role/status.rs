@@ -109,6 +109,17 @@ impl Partition {
         self.role.high_watermark.get()
     }
 
+    /// Returns the end of the log's records that the stored high watermark proves to be committed.
+    pub(crate) fn restored_high_watermark(&self) -> Offset {
+        let stored = self.directory().high_watermark_entry(self.id);
+        stored.map_or(Offset::ZERO, |it| it.committed_end_of(&self.log))
+    }
+
+    /// Returns whether this broker leads with too few in-sync replicas to commit anything.
+    pub fn is_below_min_in_sync(&self) -> bool {
+        self.admit(Acks::All) == Err(ErrorCode::NotEnoughReplicas)
+    }
+
     /// Returns the high watermark, or `None` while a new leader or a restarted replica does not
     /// know how far earlier leaders committed. Clients then get `OFFSET_NOT_AVAILABLE`.
     pub fn visible_end(&self) -> Option<Offset> {
@@ -119,7 +130,7 @@ impl Partition {
         let replica = self.role.replica.borrow();
         match replica.as_ref().and_then(Replica::as_leader) {
             Some(leader) => leader.visible_end(),
-            // A restarted replica begins with the lowest possible high watermark.
+            // A restarted replica knows only a lower bound.
             None if self.awaits_comparison() => None,
             None => Some(self.role.high_watermark.get()),
         }

@@ -27,7 +27,7 @@ impl Directories<'_> {
     pub(in crate::shard) fn record_opening(self, log: LogId, error: Option<&OpenError>) {
         let mut failed = self.state().open_failures.borrow_mut();
         let count = failed.remove(&log).unwrap_or(0).saturating_add(1);
-        if error.is_some_and(|OpenError::Disk(it)| !it.is_full())
+        if error.is_some_and(|it| !matches!(it, OpenError::Disk(error) if error.is_full()))
             && self
                 .shard
                 .metadata

@@ -22,8 +22,9 @@ use millrace_wire::LogState;
 
 use super::catch_up::{self, Outcome, OwnLog, PeerCandidate};
 use super::requests::{describe, online_shard};
+use super::unverified_epochs;
 use crate::notice::Notify;
-use crate::partition::{Partition, RESTART_TIMEOUT};
+use crate::partition::{EpochMark, Partition, RESTART_TIMEOUT};
 use crate::planted::{Planted, is_planted};
 use crate::shard::Shard;
 use crate::{clock, join, tasks};
@@ -370,6 +371,19 @@ fn decide(
     if lacks_witness {
         let partition = shard.replicas().name_of(log);
         millrace_log::warn!(%partition, ?awaited, "leading without a comparison with the logs of unavailable replicas");
+    }
+    let has_witness = peer_candidates.iter().any(PeerCandidate::is_witness);
+    let is_outranked = || peer_candidates.iter().any(|it| it.outranks(local_logs));
+    if lacks_witness || !election.excluded.borrow().is_empty() || !has_witness && is_outranked() {
+        for local in local_logs {
+            let last_epoch = local.position.last_epoch.or(local.deleted_epoch);
+            let mark = EpochMark {
+                log: local.id,
+                epoch: election.epoch,
+                lacks_from: last_epoch.unwrap_or_default(),
+            };
+            unverified_epochs::mark(shard, mark);
+        }
     }
     for message in losses {
         millrace_log::error!("{message}");

@@ -153,6 +153,15 @@ impl PeerCandidate {
         })
     }
 
+    /// Returns whether one of this replica's logs ends in a later epoch, or later in the same one.
+    pub(super) fn outranks(&self, local_logs: &[OwnLog]) -> bool {
+        let mut logs = local_logs.iter().zip(&self.logs);
+        logs.any(|(local, other)| {
+            let last_epoch = local.position.last_epoch.or(local.deleted_epoch);
+            (other.last_epoch, other.end) > (last_epoch, local.position.end)
+        })
+    }
+
     /// Returns whether each of the candidate's logs is a prefix of this replica's.
     pub(super) fn contains_all(&self, local_logs: &[OwnLog]) -> bool {
         local_logs

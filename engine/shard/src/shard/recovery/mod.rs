@@ -6,9 +6,11 @@
 //! | `candidates` | keeps a restarted replica from leading until its logs are compared |
 //! | `catch_up` | adopts a better log, or hands the leadership to its replica |
 //! | `differences` | compares the records of two replicas |
-//! | `high_watermarks` | reveals a log that has lost its end |
+//! | `high_watermarks` | reveals a log that has lost its end, and restores its high watermark |
 //! | `requests` | describes and reads logs across brokers |
 //! | `scrubber` | validates all stored records periodically |
+//! | `unverified_epochs` | records that a leader may have begun without committed records |
+//! | `warnings` | describes the files that logs have set aside |
 
 mod bucket;
 mod candidates;
@@ -17,6 +19,8 @@ mod differences;
 pub(super) mod high_watermarks;
 mod requests;
 pub(super) mod scrubber;
+pub(super) mod unverified_epochs;
+pub(super) mod warnings;
 
 pub(super) use bucket::repair_only_replica;
 pub(super) use candidates::Candidates;
@@ -45,14 +49,7 @@ pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
             )
         })
         .collect();
-    for partition in shard.open_partitions() {
-        let files = partition.log().backups().into_iter();
-        entries.extend(files.filter(|it| it.is_committed).map(|it| {
-            let (name, last) = (partition.name(), it.to.0 - 1);
-            let message = format!("offsets {} to {last} of {name} were truncated although they may have been acknowledged", it.from);
-            (partition.id(), message)
-        }));
-    }
+    entries.extend(warnings::all(shard));
     entries.extend(shard.candidates.losses.borrow().iter().cloned());
     entries
 }

@@ -1,5 +1,6 @@
 //! Sends and handles the requests that describe and read another broker's logs.
 
+use std::ops::RangeInclusive;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use millrace_wire::{
     LogDescription, LogRequest, LogResponse, LogState, MAX_MESSAGE_LEN, Request, Response,
 };
 
-use super::{bucket, scrubber};
+use super::{bucket, scrubber, unverified_epochs};
 use crate::partition::{CopyResponse, OtherReplica, OtherReplicas};
 use crate::peers::unexpected_response;
 use crate::shard::Shard;
@@ -289,6 +290,11 @@ impl OtherReplicas for PeerReplicas {
     fn read_bucket(&self, log: LogId, request: CopyRequest) -> CopyResponse {
         let shard = self.0.upgrade().ok_or_else(stopped);
         Box::pin(async move { bucket::read(&*shard?, log, &request).await })
+    }
+
+    fn may_have_lost(&self, log: LogId, epochs: &RangeInclusive<LeaderEpoch>) -> bool {
+        let shard = self.0.upgrade();
+        shard.is_some_and(|it| unverified_epochs::covers(&it.metadata.cluster(), log, epochs))
     }
 
     fn accepts_loss(&self, log: LogId) -> bool {

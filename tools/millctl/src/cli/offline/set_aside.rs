@@ -1,14 +1,15 @@
 //! `millctl log set-aside`: lists, exports and purges records that a broker keeps without serving.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use millrace_model::{Decompressor, FRAME_HEADER_LEN, Frame, FrameHeader, MAX_FRAME_LEN};
+use millrace_model::{Decompressor, FRAME_HEADER_LEN, Frame, FrameHeader, LogId, MAX_FRAME_LEN};
 use millrace_storage::read_only::Finding;
-use millrace_storage::{Item, TruncationBackup, find_frame_headers};
+use millrace_storage::{Item, KeptContent, KeptFile, TruncationBackup, find_frame_headers};
 use serde::Serialize;
 
 use super::super::exit::{Exit, Failure};
@@ -38,9 +39,14 @@ struct Entry<'a> {
     reason: String,
     #[serde(skip)]
     log: &'a LogDirectory,
-    /// `None` for the whole log.
     #[serde(skip)]
-    file: Option<TruncationBackup>,
+    content: Content,
+}
+
+enum Content {
+    WholeLog,
+    Truncated(TruncationBackup),
+    Kept(KeptFile),
 }
 
 pub(super) fn run(options: &Options, output: &Output) -> Result<(), Failure> {
@@ -68,9 +74,10 @@ pub(super) fn run(options: &Options, output: &Output) -> Result<(), Failure> {
         return export(entry)
             .map_err(|error| Failure::new(Exit::Other, format!("cannot export {name}: {error}")));
     }
-    let removed = match &entry.file {
-        Some(file) => fs::remove_file(entry.log.path.join(file.name())),
-        None => fs::remove_dir_all(&entry.log.path),
+    let removed = match &entry.content {
+        Content::Truncated(file) => fs::remove_file(entry.log.path.join(file.name())),
+        Content::Kept(file) => fs::remove_file(entry.log.path.join(file.name())),
+        Content::WholeLog => fs::remove_dir_all(&entry.log.path),
     };
     removed.map_err(|error| Failure::new(Exit::Other, format!("cannot delete {name}: {error}")))?;
     output.result(entry, |it| format!("deleted {}", it.entry))
@@ -98,7 +105,7 @@ fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
                 entry: log.id.to_string(),
                 reason,
                 log,
-                file: None,
+                content: Content::WholeLog,
             });
         }
         let files = fs::read_dir(&log.path).map_err(|error| {
@@ -107,7 +114,9 @@ fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
                 format!("cannot read {}: {error}", log.path.display()),
             )
         })?;
-        for file in files.filter_map(|it| TruncationBackup::parse(it.ok()?.file_name().to_str()?)) {
+        let names = files.filter_map(|it| it.ok()?.file_name().into_string().ok());
+        let names = BTreeSet::from_iter(names);
+        for file in names.iter().filter_map(|it| TruncationBackup::parse(it)) {
             let state = if file.is_committed {
                 "may have been acknowledged"
             } else {
@@ -122,7 +131,19 @@ fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
                     log.display_name()
                 ),
                 log,
-                file: Some(file),
+                content: Content::Truncated(file),
+            });
+        }
+        let name_of = |id| {
+            let owner = logs.logs.iter().find(|it| it.id == id);
+            owner.map_or(format!("the log {id}"), |it| it.display_name().to_string())
+        };
+        for file in names.iter().filter_map(|it| KeptFile::parse(it)) {
+            entries.push(Entry {
+                entry: format!("{}/{}", log.id, file.name()),
+                reason: file.describe(&name_of(log.id), name_of),
+                log,
+                content: Content::Kept(file),
             });
         }
     }
@@ -130,37 +151,62 @@ fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
 }
 
 fn export(entry: &Entry<'_>) -> Result<(), Box<dyn Error>> {
-    let (mut out, seed) = (BufWriter::new(io::stdout()), entry.log.id.checksum_seed());
-    let Some(backup) = &entry.file else {
-        let mut result = Ok(());
-        let summary = inspect(entry.log, |name, finding| {
-            if let Finding::Item {
-                position,
-                item: Item::Frame(_),
-            } = finding
-                && result.is_ok()
-            {
-                let file = File::open(entry.log.path.join(name)).map_err(Box::from);
-                result = file.and_then(|file| print_frame(&file, position.0, seed, &mut out));
+    let log = entry.log;
+    match &entry.content {
+        Content::WholeLog => export_log(log),
+        Content::Truncated(backup) => {
+            let printed = export_file(&log.path.join(backup.name()), log.id)?;
+            let offsets = |it: &FrameHeader| {
+                let from = it.base_offset.max(backup.from);
+                it.next_offset().0.saturating_sub(from.0)
+            };
+            let printed: u64 = printed.iter().map(offsets).sum();
+            match (backup.to.0 - backup.from.0).saturating_sub(printed) {
+                0 => Ok(()),
+                missing => Err(format!("{missing} of its offsets are damaged or missing").into()),
             }
-        });
-        out.flush()?;
-        return match summary.map_err(|it| it.message)?.problems {
-            0 => result,
-            _ => Err("the log is damaged, so records are missing; see `millctl log repair`".into()),
-        };
-    };
-    let (file, mut headers) = (File::open(entry.log.path.join(backup.name()))?, Vec::new());
-    find_frame_headers(&file, entry.log.id, |position, header| {
+        }
+        Content::Kept(file) => {
+            let owner = match file.content {
+                KeptContent::Misplaced { owner, .. } => owner.ok_or("its log is not known")?,
+                KeptContent::TornTail(_) | KeptContent::CorruptTail(_) => log.id,
+            };
+            export_file(&log.path.join(file.name()), owner).map(drop)
+        }
+    }
+}
+
+fn export_log(log: &LogDirectory) -> Result<(), Box<dyn Error>> {
+    let (mut out, seed) = (BufWriter::new(io::stdout()), log.id.checksum_seed());
+    let mut result = Ok(());
+    let summary = inspect(log, |name, finding| {
+        if let Finding::Item {
+            position,
+            item: Item::Frame(_),
+        } = finding
+            && result.is_ok()
+        {
+            let file = File::open(log.path.join(name)).map_err(Box::from);
+            result = file.and_then(|file| print_frame(&file, position.0, seed, &mut out));
+        }
+    });
+    out.flush()?;
+    match summary.map_err(|it| it.message)?.problems {
+        0 => result,
+        _ => Err("the log is damaged, so records are missing; see `millctl log repair`".into()),
+    }
+}
+
+/// Prints the intact frames of `log` in a file, and returns their headers.
+fn export_file(path: &Path, log: LogId) -> Result<Vec<FrameHeader>, Box<dyn Error>> {
+    let (file, mut headers) = (File::open(path)?, Vec::new());
+    find_frame_headers(&file, log, |position, header| {
         headers.push((position, header))
     })?;
-    let mut missing = backup.to.0 - backup.from.0;
+    let (mut out, mut printed) = (BufWriter::new(io::stdout()), Vec::new());
     for (position, header) in headers {
-        match print_frame(&file, position, seed, &mut out) {
-            Ok(()) => {
-                let from = header.base_offset.max(backup.from);
-                missing = missing.saturating_sub(header.next_offset().0.saturating_sub(from.0));
-            }
+        match print_frame(&file, position, log.checksum_seed(), &mut out) {
+            Ok(()) => printed.push(header),
             Err(error)
                 if error
                     .downcast_ref::<io::Error>()
@@ -172,10 +218,7 @@ fn export(entry: &Entry<'_>) -> Result<(), Box<dyn Error>> {
         }
     }
     out.flush()?;
-    match missing {
-        0 => Ok(()),
-        _ => Err(format!("{missing} of its offsets are damaged or missing").into()),
-    }
+    Ok(printed)
 }
 
 /// Prints the records of the frame at `position`.

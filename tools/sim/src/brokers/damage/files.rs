@@ -7,6 +7,8 @@ use futures_lite::future::block_on;
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::{BLOCK_LEN, Disk, Durability, File, OpenMode};
 
+pub use super::misplacement::Misplacement;
+
 /// The contents of a disk's files.
 pub type Snapshot = BTreeMap<PathBuf, Vec<u8>>;
 
@@ -84,11 +86,13 @@ pub enum Damage {
     Missing,
     /// It is as in an earlier snapshot.
     Older,
+    /// It is intact, but in the wrong place.
+    Misplaced(Misplacement),
 }
 
 impl Damage {
     /// One damage of each kind.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 10] = [
         Self::Flipped(50),
         Self::Zeroed,
         Self::Unreadable,
@@ -96,6 +100,9 @@ impl Damage {
         Self::Emptied,
         Self::Missing,
         Self::Older,
+        Self::Misplaced(Misplacement::SwappedAcrossLogs),
+        Self::Misplaced(Misplacement::SwappedWithinLog),
+        Self::Misplaced(Misplacement::Stray),
     ];
 }
 
@@ -120,6 +127,14 @@ pub fn apply(
 ) -> bool {
     let current = snapshot(disk);
     let mut paths = select(&current, topic, target);
+    if let Damage::Misplaced(misplacement) = damage {
+        let mut changes = misplacement.changes(&current, target, &paths);
+        changes.retain(|path, content| content.as_ref() != current.get(path));
+        for (path, content) in &changes {
+            replace(disk, path, content.as_deref());
+        }
+        return !changes.is_empty();
+    }
     if damage == Damage::Older && !matches!(target, Target::Segment(_) | Target::ActiveSegment) {
         paths.extend(
             select(older, topic, target)
@@ -148,14 +163,18 @@ pub fn apply(
             Damage::Emptied => replace(disk, &path, Some(&[])),
             Damage::Missing => replace(disk, &path, None),
             Damage::Older => replace(disk, &path, older.get(&path).map(Vec::as_slice)),
+            Damage::Misplaced(_) => unreachable!("files are misplaced in pairs"),
         }
         has_changed |= disk.content(&path).ok().as_ref() != current.get(&path);
     }
     has_changed
 }
 
+pub(super) fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "log")
+}
+
 fn select(files: &Snapshot, topic: &str, target: Target) -> Vec<PathBuf> {
-    let is_segment = |path: &Path| path.extension().is_some_and(|it| it == "log");
     let is_selected = |path: &&PathBuf| {
         let is_in_topic = path.to_string_lossy().contains(topic);
         let is_metadata = path.starts_with("/data/metadata");
@@ -190,7 +209,8 @@ fn inside_frame(bytes: &[u8], percent: usize) -> usize {
         .map_or(20, |at| at + 100)
 }
 
-fn replace(disk: &MemoryDisk, path: &Path, content: Option<&[u8]>) {
+/// Durably replaces or removes a file.
+pub fn replace(disk: &MemoryDisk, path: &Path, content: Option<&[u8]>) {
     block_on(async {
         let dir = path.parent().expect(HEALTHY);
         disk.create_dir_all(dir).await.expect(HEALTHY);

@@ -2,6 +2,7 @@
 //! and return with other numbers of shards.
 
 pub mod files;
+mod misplacement;
 mod positions;
 
 use std::time::Duration;

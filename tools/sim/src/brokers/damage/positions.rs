@@ -29,7 +29,17 @@ impl Script {
     /// Returns the positions of both groups.
     #[must_use]
     pub fn positions(&self) -> [i64; 2] {
-        self.retry("the positions are read", async |client| {
+        let committed = self.committed_offset();
+        let shared = self.retry("the share group is described", async |client| {
+            admin::describe(client, 0, SHARE_GROUP).await
+        });
+        [committed, shared.start_offset]
+    }
+
+    /// Returns the position of the consumer group.
+    #[must_use]
+    pub fn committed_offset(&self) -> i64 {
+        self.retry("the committed offset is read", async |client| {
             let mut coordinator = Coordinator::new(client, CoordinatorType::Group, GROUP);
             let request = requests::offset_fetch(GROUP, TOPIC, 1);
             let (Response::OffsetFetch(response), _) =
@@ -37,11 +47,7 @@ impl Script {
             else {
                 panic!("expected an OffsetFetch response");
             };
-            let shared = admin::describe(client, 0, SHARE_GROUP).await?;
-            Some([
-                response.topics[0].partitions[0].committed_offset,
-                shared.start_offset,
-            ])
+            Some(response.topics[0].partitions[0].committed_offset)
         })
     }
 }

@@ -261,6 +261,11 @@ impl Script {
         self.machine(broker).start(&self.world);
     }
 
+    /// Sets the number of a broker's shards, from its next start.
+    pub fn set_shards(&self, broker: u32, shards: u8) {
+        self.machine(broker).set_shards(shards);
+    }
+
     /// Makes brokers take a metadata snapshot after a few entries, from their next start.
     pub fn snapshot_frequently(&self) {
         self.machines.iter().for_each(|it| it.snapshot_frequently());

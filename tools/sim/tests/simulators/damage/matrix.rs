@@ -64,6 +64,7 @@ fn cells() -> Vec<Cell> {
         }
     }
     cells.retain(Cell::is_possible);
+    cells.sort_by_key(|it| matches!(it.damage, Damage::Misplaced(_)));
     cells
 }
 
@@ -81,6 +82,26 @@ impl Cell {
             Victims::AllReplicas => self.target == Target::Segment(0),
             Victims::Standalone => true,
         };
+        if matches!(self.damage, Damage::Misplaced(_)) {
+            // These brokers have one journal and one file of high watermarks.
+            let has_counterpart = matches!(
+                self.target,
+                Target::Segment(_)
+                    | Target::ActiveSegment
+                    | Target::LogStart
+                    | Target::Checkpoint
+                    | Target::WholeLog
+                    | Target::MetadataLog
+            );
+            // A file is set aside only if another replica is intact.
+            let is_one_broker = self.victims != Victims::AllReplicas;
+            let is_noticed = self.stop != Stop::Running
+                || matches!(
+                    (self.target, self.victims),
+                    (Target::Segment(0), Victims::Replica(_))
+                );
+            return has_file && has_victims && has_counterpart && is_one_broker && is_noticed;
+        }
         // The other kinds of damage replace a file, which a broker that has it open does not notice.
         let is_in_place = matches!(self.damage, Damage::Flipped(_) | Damage::Unreadable);
         has_file
@@ -105,6 +126,10 @@ fn run(number: usize, cell: Cell) {
         Victims::Standalone => Cluster::start_on(&[1], seed, topic, "1"),
         _ => Cluster::start(seed, topic, if random.bool() { "1" } else { "2" }),
     };
+    let is_misplaced = matches!(damage, Damage::Misplaced(_));
+    if is_misplaced {
+        cluster.add_other_topic();
+    }
     let log = cluster.script.metadata().log;
     for &broker in cluster.brokers {
         match stop {
@@ -122,6 +147,12 @@ fn run(number: usize, cell: Cell) {
                 cluster.damage(broker, Target::Segment(segment), damage);
             }
             cluster.check();
+        }
+        Victims::Standalone if is_misplaced => {
+            let before = cluster.snapshots();
+            if cluster.damage(1, target, damage) {
+                cluster.check_undone(&before);
+            }
         }
         Victims::Standalone if cluster.damage(1, target, damage) => {
             let outcome = standalone::check(&cluster, log, target, damage, &flushed);

@@ -2,10 +2,13 @@
 
 mod damaged_leader;
 mod matrix;
+mod misplaced;
+mod restarts;
 #[cfg(debug_assertions)]
 mod scenarios;
 mod standalone;
 mod temporary_errors;
+mod truncations;
 
 use std::time::Duration;
 

@@ -58,6 +58,14 @@ impl OtherReplicas for HungLeader {
         Box::pin(pending())
     }
 
+    fn may_have_lost(
+        &self,
+        _: LogId,
+        _: &std::ops::RangeInclusive<millrace_model::LeaderEpoch>,
+    ) -> bool {
+        false
+    }
+
     fn accepts_loss(&self, _: LogId) -> bool {
         false
     }

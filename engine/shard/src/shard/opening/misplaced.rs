@@ -1,0 +1,101 @@
+//! Decides what happens to a log with [misplaced files](MisplacedFile).
+//!
+//! The log stays closed and its files unchanged, so that an operator can move them back. Only if
+//! another replica can supply the records are the files set aside, and the log repaired without them.
+
+use std::rc::Rc;
+
+use millrace_model::{ErrorCode, LogId, Offset};
+use millrace_replication::Rejection;
+use millrace_storage::{MisplacedFile, OpenError};
+
+use crate::partition::{Directory, PartitionLog, partition_name};
+use crate::shard::Shard;
+
+/// Sets `files` aside if another replica has the log's records. Returns whether it has done so.
+pub(super) async fn set_aside(
+    shard: &Rc<Shard>,
+    directory: &Directory,
+    id: LogId,
+    files: &[MisplacedFile],
+) -> Result<bool, OpenError> {
+    if !has_source(shard, id, directory.stored_high_watermark(id)).await {
+        return Ok(false);
+    }
+    directory.storage().set_aside_misplaced(files).await?;
+    let partition = shard.replicas().name_of(id);
+    for file in files {
+        let file = describe(shard, file);
+        millrace_log::error!(%partition, "{file}; it is set aside, and the replica copies what it lacks; see `millctl log set-aside`");
+    }
+    Ok(true)
+}
+
+/// Returns whether another replica has opened an intact log that should have the committed records.
+/// If the same mistake was made on all brokers, none has.
+async fn has_source(shard: &Rc<Shard>, id: LogId, committed_end: Offset) -> bool {
+    let Some(replicas) = shard.replicas().other_replicas.get() else {
+        return false;
+    };
+    for replica in replicas.of(id).into_iter().filter(|it| it.is_online) {
+        if let Some(log) = replicas.describe(replica.broker, id).await
+            && !log.is_faulty
+            && (replica.is_complete || log.end >= committed_end)
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// Keeps an only replica from giving up records whose files are in the folder of another log.
+pub(super) async fn check_elsewhere(
+    directory: &Directory,
+    log: &PartitionLog,
+) -> Result<(), OpenError> {
+    if !log.has_damage() && log.accepted_end() >= directory.stored_high_watermark(log.id()) {
+        return Ok(());
+    }
+    let files = directory.storage().find_elsewhere(log.id()).await?;
+    match files.is_empty() {
+        true => Ok(()),
+        false => Err(OpenError::Misplaced(files)),
+    }
+}
+
+/// Logs the files that keep the log `name` closed, and returns the error for clients and health.
+pub(super) fn reject(shard: &Shard, name: &str, files: &[MisplacedFile]) -> Rejection {
+    let first = describe(shard, &files[0]);
+    let others = match files.len() - 1 {
+        0 => String::new(),
+        count => format!(", and {count} more files are misplaced"),
+    };
+    let message = format!(
+        "the log of {name} cannot be opened: {first}{others}; nothing was changed: stop the broker, and move each file back or away"
+    );
+    millrace_log::error!(partition = name, "{message}");
+    Rejection::new(ErrorCode::KafkaStorageError, message)
+}
+
+/// Names the file, and the partition that it belongs to.
+fn describe(shard: &Shard, file: &MisplacedFile) -> String {
+    // The owner may be in another data directory, or have no folder.
+    let search = || {
+        let cluster = shard.metadata.cluster();
+        let mut logs = cluster.topics().flat_map(|topic| {
+            let partitions = topic.logs();
+            partitions.flat_map(|(log, _)| topic.companions.logs(log))
+        });
+        logs.find(|it| it.checksum_seed() == file.seed)
+    };
+    let owner = file.owner.or_else(search);
+    let name = owner.map(|it| partition_name(&shard.metadata.name(it.topic), it));
+    let file = MisplacedFile {
+        owner,
+        ..file.clone()
+    };
+    match name {
+        Some(name) => format!("{file} ({name})"),
+        None => file.to_string(),
+    }
+}
