@@ -5,7 +5,6 @@
 //! and the adjustable clock of `millrace dev`, so several brokers can run in one process.
 
 mod certificates;
-pub(crate) mod cores;
 mod directories;
 mod error;
 mod expiry;
@@ -27,7 +26,10 @@ mod threads;
 use std::sync::Arc;
 
 use millrace_config::config::Config;
+use millrace_config::host::Host;
+use millrace_config::placement::{Topology, place};
 use millrace_model::BrokerId;
+use millrace_runtime::affinity;
 use millrace_shard::audit::AuditFile;
 use millrace_shard::shard::ShardRegistry;
 use millrace_shard::shard::mesh::Message;
@@ -73,9 +75,11 @@ impl Broker {
     ) -> Result<RunningBroker, StartError> {
         abort_on_shard_panic();
         let broker = BrokerId(config.node_id);
+        let allowed = affinity::allowed().map_err(StartError::Cores)?;
+        let cpus = config.cpu_list.select(allowed.into_iter().collect())?;
         let data_dir = config.open_data_dir()?;
-        let cores = cores::allowed().map_err(StartError::Cores)?;
-        let shards = config.cores.shards(cores.len());
+        let shards = config.cores.shards(cpus.as_slice().len());
+        let placements = place(&Topology::read(&Host::local(), &cpus, &config), &config);
         let sockets = Sockets::bind(&config, shards)?;
         let addresses = sockets.addresses.clone();
         let endpoints = registration::endpoints(&config, &addresses)?;
@@ -100,7 +104,6 @@ impl Broker {
             dev,
             task_watches: (0..shards.get()).map(|_| Arc::default()).collect(),
         };
-        let pinned = all_inputs.config.shard_pinned;
         let watchdog = all_inputs.watchdog()?;
         let config = Arc::clone(&all_inputs.config);
         let audit_file = config.audit_file.0.as_deref();
@@ -110,7 +113,7 @@ impl Broker {
         let (all_inputs, inboxes, ready) =
             all_inputs.into_shard_inputs(sockets.shard_listeners(shards));
         let mut threads = Threads::default();
-        let io = match threads.start(all_inputs, &config, pinned.then_some(cores.as_slice())) {
+        let io = match threads.start(all_inputs, &config, &placements) {
             Ok(io) => io,
             Err(error) => return Err(abort_startup(threads, inboxes, error, &ready)),
         };
@@ -129,8 +132,8 @@ impl Broker {
             }
         }
         let start_services = || {
-            let memory =
-                ReaderMemory::start(&config, &inboxes).map_err(StartError::ReaderMemory)?;
+            let memory = ReaderMemory::start(&config, &inboxes, placements)
+                .map_err(StartError::ReaderMemory)?;
             let renewal = Renewal::start(certificates, inboxes.clone(), Arc::clone(&audit_writer));
             Ok((memory, renewal.map_err(StartError::CertificateWatch)?))
         };

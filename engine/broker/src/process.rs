@@ -18,18 +18,20 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use crate::broker::{Broker, cores};
+use crate::broker::Broker;
 use crate::reload::Reloader;
 use crate::{dev, health, supervisor};
 use millrace_config::checks::kernel::Kernel;
 use millrace_config::checks::{self, Finding, HostInfo, Severity};
 use millrace_config::command_line::{DevOptions, Invocation, Task, environment};
 use millrace_config::config::{Config, Effective, Resources};
+use millrace_config::cpu_list::Cpus;
 use millrace_config::signals::Signals;
 use millrace_config::{command_line, tune};
 use millrace_http_server::otlp;
 use millrace_model::sort;
 use millrace_replication::cluster::ScramMechanism;
+use millrace_runtime::affinity;
 use millrace_security::Secret;
 use millrace_security::credentials::salted_password;
 use serving::Event;
@@ -83,6 +85,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     {
         return report_error(&error, MISCONFIGURED);
     }
+    if !matches!(invocation.task, Task::Config | Task::Health)
+        && let Err(error) = apply_cpu_list(&effective.config.cpu_list)
+    {
+        return report_error(&error, MISCONFIGURED);
+    }
     if invocation.task != Task::Serve {
         for warning in &effective.warnings {
             write_error(&format!("warning: {warning}\n"));
@@ -91,7 +98,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     match invocation.task {
         Task::Config => print(effective.to_toml()),
         Task::Check => check(effective),
-        Task::Tune { json } => tune(&effective.config, json),
+        Task::Tune { json } => tune(effective, json),
         Task::TuneFiles { root } => tune_files(&effective.config, &root),
         Task::Health => health(&effective.config),
         _ => serve(invocation, effective),
@@ -147,10 +154,22 @@ fn health(config: &Config) -> ExitCode {
     }
 }
 
+/// Restricts the process to `cpu.list`, as `taskset` would. No other thread exists yet, so all
+/// inherit the restriction, and every later count of CPUs follows it.
+fn apply_cpu_list(setting: &Cpus) -> Result<(), String> {
+    if *setting == Cpus::All {
+        return Ok(());
+    }
+    let failed = |error| format!("cannot apply cpu.list: {error}");
+    let allowed = affinity::allowed().map_err(failed)?.into_iter().collect();
+    let cpus = setting.select(allowed).map_err(|error| error.to_string())?;
+    affinity::restrict(cpus.as_slice()).map_err(failed)
+}
+
 /// Returns the resources currently available to the process.
 fn resources() -> Resources {
     // Without an affinity mask the broker does not start, and reports why.
-    Kernel::current().resources(cores::allowed().map_or(1, |cores| cores.len()))
+    Kernel::current().resources(affinity::allowed().map_or(1, |cpus| cpus.len()))
 }
 
 /// Fits the configuration to the resources and returns the findings of the host checks.
@@ -183,8 +202,10 @@ fn check(mut effective: Effective) -> ExitCode {
     }
 }
 
-fn tune(config: &Config, as_json: bool) -> ExitCode {
-    let findings = tune::Findings::for_host(&tune::Host::local(), config);
+fn tune(mut effective: Effective, as_json: bool) -> ExitCode {
+    // A broker would adapt its shards in the same way. `check` reports a lack of memory.
+    let _ = effective.fit(&resources());
+    let findings = tune::Findings::for_host(&tune::Host::local(), &effective.config);
     let printed = print(match as_json {
         true => findings.json(),
         false => findings.text(),

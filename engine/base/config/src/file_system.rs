@@ -7,8 +7,8 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-pub(crate) use mounts::Mount;
 pub use mounts::MountTable;
+pub(crate) use mounts::{Mount, resolve};
 
 /// The space on a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

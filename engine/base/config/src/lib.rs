@@ -8,9 +8,12 @@ pub mod catalogue;
 pub mod checks;
 pub mod command_line;
 pub mod config;
+pub mod cpu_list;
 pub mod data_dir;
 pub mod file_system;
+pub mod host;
 pub mod logging;
+pub mod placement;
 pub mod signals;
 pub mod tune;
 

@@ -24,10 +24,10 @@ const BROKER: &str = "millrace_engine";
 /// The top-level modules of the broker's crates, and `neighbours`, which earlier releases had.
 const MODULES: &str = "\
     audit backup broker budget catalogue checks clock cluster_queries command_line config coordinator \
-    data_dir delays dev device_memory faults file_system health http inter_broker inter_broker_apis \
+    cpu_list data_dir delays dev device_memory faults file_system health host http inter_broker inter_broker_apis \
     join kafka lane lockstep log_io logging metrics mirror native neighbours notice observe operations otlp \
-    pages partition peers planted process queues reader_memory refusal refused_sequences reload shard signals \
-    stall supervisor tasks tls_client trace tune watchdog";
+    pages partition peers placement planted process queues reader_memory refusal refused_sequences reload shard \
+    signals stall supervisor tasks tls_client trace tune watchdog";
 
 /// The libraries of the broker, which log under their own names.
 const LIBRARIES: &str = "\

@@ -79,6 +79,9 @@ pub enum StartError {
     /// The CPU affinity of the process cannot be read.
     #[error("cannot read the CPU affinity of the process: {0}")]
     Cores(std::io::Error),
+    /// `cpu.list` names a CPU that the process cannot use.
+    #[error(transparent)]
+    CpuList(#[from] millrace_config::cpu_list::UnavailableCpus),
     /// The file system does not support direct I/O.
     #[error(
         "the file system of {} has no direct I/O ({source}); for development, set disk.mode = buffered", data_dir.display()

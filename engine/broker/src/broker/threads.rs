@@ -10,8 +10,9 @@ use std::sync::Once;
 
 use millrace_config::checks;
 use millrace_config::config::{Config, Io};
+use millrace_config::placement::ShardPlacement;
 use millrace_model::ShardId;
-use millrace_runtime::{Kind, RunningShard, StartOptions};
+use millrace_runtime::{Kind, RunningShard, StartOptions, affinity};
 
 use super::lifecycle::{self, ShardInputs};
 use super::{StartError, slice};
@@ -22,7 +23,7 @@ use super::{StartError, slice};
 pub(super) struct Threads(Vec<(RunningShard<usize>, flume::Receiver<Infallible>)>);
 
 impl Threads {
-    /// Starts the shards, pinned to `cores` if given, and returns the runtime that they all use.
+    /// Starts the shards on their CPUs, and returns the runtime that they all use.
     ///
     /// Only an attempt shows whether the rings of all shards fit the limit on locked memory: that
     /// depends on the kernel, on capabilities and on the user's other processes.
@@ -30,17 +31,17 @@ impl Threads {
         &mut self,
         all_inputs: Vec<ShardInputs>,
         config: &Config,
-        cores: Option<&[usize]>,
+        placements: &[ShardPlacement],
     ) -> Result<Kind, StartError> {
         let shards: Vec<_> = all_inputs.iter().map(|inputs| inputs.id).collect();
         let mut kind = checks::runtime(config);
-        let senders = match self.create_executors(&shards, kind, cores) {
+        let senders = match self.create_executors(&shards, kind, placements) {
             Err(StartError::Executor { reason, .. })
                 if kind == Kind::Uring && config.io == Io::Auto =>
             {
                 std::mem::take(self).join();
                 kind = Kind::Portable;
-                let senders = self.create_executors(&shards, kind, cores)?;
+                let senders = self.create_executors(&shards, kind, placements)?;
                 tracing::warn!(
                     shards = shards.len(),
                     %reason,
@@ -63,13 +64,14 @@ impl Threads {
         &mut self,
         shards: &[ShardId],
         kind: Kind,
-        cores: Option<&[usize]>,
+        placements: &[ShardPlacement],
     ) -> Result<Vec<flume::Sender<ShardInputs>>, StartError> {
         let (mut executors, mut senders) = (Vec::new(), Vec::new());
         for &id in shards {
+            let placement = placements[usize::from(id.0)].clone();
             let options = StartOptions {
                 name: format!("shard-{id}"),
-                core: cores.map(|cores| cores[usize::from(id.0) % cores.len()]),
+                core: placement.cpu,
                 kind,
             };
             let (alive, ended) = flume::bounded(0);
@@ -77,6 +79,7 @@ impl Threads {
             let (sender, inputs) = flume::bounded(1);
             let started = millrace_runtime::start(&options, move || async move {
                 SHARD.set(Some(id));
+                confine(id, &placement);
                 // The send fails only if startup was aborted.
                 let _ = created.send(());
                 let _alive: flume::Sender<Infallible> = alive;
@@ -124,6 +127,19 @@ impl Threads {
                 Err(reason) => Some(reason),
             });
         failed.collect()
+    }
+}
+
+/// Keeps the calling shard's workers, and the shard itself unless it is pinned, on their CPUs.
+fn confine(shard: ShardId, placement: &ShardPlacement) {
+    let cpus = placement.worker_cpus.as_slice();
+    let confined = match placement.cpu {
+        Some(_) => Ok(()),
+        None => affinity::restrict(cpus),
+    };
+    if let Err(error) = confined.and(millrace_runtime::confine_workers(cpus)) {
+        let cpus = &placement.worker_cpus;
+        tracing::warn!(%shard, %cpus, %error, "cannot keep the threads of this shard on their CPUs; use a cpuset to confine them");
     }
 }
 

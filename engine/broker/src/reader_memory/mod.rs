@@ -17,7 +17,9 @@ use std::time::{Duration, Instant};
 use flume::RecvTimeoutError;
 use millrace_config::checks::kernel::{Kernel, LimitSource};
 use millrace_config::config::{Config, MemorySize};
+use millrace_config::placement::ShardPlacement;
 use millrace_net::TimeSlice;
+use millrace_runtime::affinity;
 use millrace_shard::metrics::{Counter, Gauge, thread_time};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::mesh::Message;
@@ -57,14 +59,15 @@ struct BaseCacheSizes {
 }
 
 impl ReaderMemory {
-    /// Starts distributing memory among the shards with these inboxes. Returns `None` if the
-    /// configuration allows no growth.
+    /// Starts distributing memory among the shards with these inboxes and placements. Returns
+    /// `None` if the configuration allows no growth.
     ///
     /// # Errors
     /// The thread cannot be spawned.
     pub(crate) fn start(
         config: &Config,
         inboxes: &[flume::Sender<Message>],
+        placements: Vec<ShardPlacement>,
     ) -> io::Result<Option<Self>> {
         let base = BaseCacheSizes {
             tail: config.shard_tail_bytes,
@@ -88,7 +91,7 @@ impl ReaderMemory {
         let kernel = Kernel::current();
         let thread = std::thread::Builder::new().name("reader-memory".to_owned());
         // The thread is not joined: it exits promptly and borrows nothing from the broker.
-        thread.spawn(move || distribute(shares, &kernel, base, &events, &inboxes))?;
+        thread.spawn(move || distribute(shares, &kernel, base, &events, &inboxes, &placements))?;
         Ok(Some(Self(sender)))
     }
 }
@@ -128,6 +131,7 @@ fn distribute(
     base: BaseCacheSizes,
     events: &flume::Receiver<Event>,
     inboxes: &[flume::Sender<Message>],
+    placements: &[ShardPlacement],
 ) {
     let mut lacks_chunks = vec![false; inboxes.len()];
     let mut cost = INITIAL_COST;
@@ -167,7 +171,7 @@ fn distribute(
             // it grows no faster.
             if lacks_chunks[shard] {
                 let before = thread_time();
-                chunks = prefault_chunks(STEP);
+                chunks = prefault_chunks(STEP, &placements[shard]);
                 cost = thread_time().saturating_sub(before);
             }
             notify(shares.grow(Instant::now(), shard, cost), chunks);
@@ -175,8 +179,10 @@ fn distribute(
     }
 }
 
-/// Allocates prefaulted chunks.
-fn prefault_chunks(bytes: u64) -> Vec<PrefaultedChunk> {
+/// Allocates prefaulted chunks on a shard's NUMA node, by moving this thread there.
+fn prefault_chunks(bytes: u64, shard: &ShardPlacement) -> Vec<PrefaultedChunk> {
+    // If that fails, the memory is only slower.
+    let _ = affinity::restrict(shard.worker_cpus.as_slice());
     let chunks = bytes / PrefaultedChunk::LEN as u64;
     (0..chunks).map_while(|_| PrefaultedChunk::new()).collect()
 }

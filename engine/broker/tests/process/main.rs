@@ -11,6 +11,7 @@ mod fatal_signals;
 mod groups;
 mod journal;
 mod outside;
+mod placement;
 mod reader_memory;
 mod resource_limits;
 mod restart;

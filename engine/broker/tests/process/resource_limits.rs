@@ -30,7 +30,6 @@ fn startup_failure(io: &str, available: i32) -> Option<String> {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = Launcher::new(env!("CARGO_BIN_EXE_millrace"))
         .data_dir(directory.path())
-        // To pin a shard, glommio reads the CPU topology, and panics if that fails.
         .args(["--cores", "2", "--shard-pinned", "false", "--io", io])
         .ephemeral_ports()
         // SAFETY: the closure only makes system calls.

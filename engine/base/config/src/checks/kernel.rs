@@ -11,9 +11,6 @@ use std::time::Duration;
 
 use crate::config::{MemoryLimit, Resources};
 
-/// For tests: the variable that names a directory with substitutes for `/proc` and `/sys`.
-const ROOT_VARIABLE: &str = "MILLRACE_TEST_KERNEL";
-
 /// Mount points of cgroup v2. The second is used when v1 is also mounted.
 const V2_MOUNTS: [&str; 2] = ["sys/fs/cgroup", "sys/fs/cgroup/unified"];
 
@@ -50,8 +47,7 @@ pub struct Kernel {
 impl Kernel {
     /// Returns a reader for the running kernel.
     pub fn current() -> Self {
-        let root = std::env::var_os(ROOT_VARIABLE);
-        Self::new(root.as_deref().unwrap_or("/".as_ref()).as_ref())
+        Self::new(&crate::host::kernel_root())
     }
 
     fn new(root: &Path) -> Self {

@@ -35,6 +35,7 @@ use super::value::{
     Age, ByteSize, Cores, DiskMode, Io, JournalUse, LogFormat, MemorySize, Minutes, OptionalPath,
     OptionalUrl, Period, Setting, Unlimited,
 };
+use crate::cpu_list::Cpus;
 
 /// The name of [`Config::delegation_key`].
 pub(super) const DELEGATION_KEY: &str = "delegation.token.secret.key";
@@ -298,6 +299,9 @@ settings! {
     /// Number of shards, one per core: 1 to 255, or all for as many as the process's CPU set, CPU
     /// quota and memory limit allow.
     cores: Cores = "cores", "all", Restart;
+    /// CPUs on which the broker runs, for example 2-5,8, or all for every CPU that the process may
+    /// use. Shards fill physical cores first, near the disks and the network card.
+    cpu_list: Cpus = "cpu.list", "all", Restart;
     /// The ID of this broker.
     node_id: u32 = "node.id", "0", Restart;
 

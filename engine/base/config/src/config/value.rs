@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use millrace_model::{ShardCount, spelling};
 
+use crate::cpu_list::Cpus;
+
 /// A description of the valid values, as a phrase that follows "expected". `{port}` is replaced
 /// with the key's standard port.
 pub(super) type Expected = Cow<'static, str>;
@@ -251,7 +253,7 @@ impl Setting for OptionalUrl {
 pub enum Cores {
     /// One for each core that this process may use.
     All,
-    /// A fixed number, on the first cores.
+    /// A fixed number.
     Count(ShardCount),
 }
 
@@ -273,7 +275,7 @@ impl Setting for Cores {
         match text.parse() {
             Ok(count) => Ok(Self::Count(count)),
             Err(_) if text.eq_ignore_ascii_case("all") => Ok(Self::All),
-            Err(_) => Err("a number from 1 to 255, or all".into()),
+            Err(_) => Err("a number from 1 to 255, or all; cpu.list chooses the CPUs".into()),
         }
     }
 
@@ -282,6 +284,17 @@ impl Setting for Cores {
             Self::All => "all".to_owned(),
             Self::Count(count) => count.to_string(),
         }
+    }
+}
+
+impl Setting for Cpus {
+    fn parse(text: &str) -> Result<Self, Expected> {
+        let expected = "all, or CPU numbers and ascending ranges, for example 2-5,8";
+        Self::from_text(text).ok_or(expected.into())
+    }
+
+    fn text(&self) -> String {
+        self.to_string()
     }
 }
 

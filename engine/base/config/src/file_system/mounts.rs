@@ -144,7 +144,7 @@ fn unescape(text: &str) -> String {
 }
 
 /// Resolves the symbolic links in the part of a path that exists.
-fn resolve(path: &Path) -> PathBuf {
+pub(crate) fn resolve(path: &Path) -> PathBuf {
     let resolve_via = |it: &Path| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?));
     path.ancestors()
         .find_map(resolve_via)

@@ -31,7 +31,7 @@ fn locked_memory(host: &Host, config: &Config) -> Check {
     let Some(limit) = host.limit("Max locked memory") else {
         return Check::unknown(name, "not reported in /proc/self/limits", purpose);
     };
-    let cores = host.cores().map_or(1, |cores| cores.len());
+    let cores = host.allowed_cpus().map_or(1, |cpus| cpus.as_slice().len());
     let desired = LOCKED_PER_SHARD * u64::from(config.cores.shards(cores).get());
     let found = match limit {
         u64::MAX => "unlimited".to_owned(),

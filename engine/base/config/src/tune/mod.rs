@@ -9,16 +9,16 @@
 //! | file | content |
 //! | --- | --- |
 //! | `files` | configuration files that make the advice permanent |
-//! | `host` | reading of kernel files |
-//! | `processor` | cores, governor, clock, interrupts |
+//! | `placement` | the CPUs of the shards, their devices and those devices' interrupts |
+//! | `processor` | quota, governor, clock, balance of interrupts |
 //! | `memory` | locked memory, huge pages, swap, dirty pages |
 //! | `network` | socket buffers, offload, busy polling |
 //! | `storage` | file system, device, io_uring, open files |
 
 mod files;
-mod host;
 mod memory;
 mod network;
+mod placement;
 mod processor;
 mod storage;
 
@@ -30,8 +30,8 @@ use std::fmt::Write as _;
 use serde::Serialize;
 
 use crate::config::Config;
+pub use crate::host::Host;
 use files::BootSetting;
-pub use host::Host;
 
 /// The verdict of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -121,7 +121,7 @@ impl Check {
 pub struct Findings {
     /// Whether no check failed.
     pub fit: bool,
-    /// The checks, in the order processor, memory, network, storage.
+    /// The checks, in the order placement, processor, memory, network, storage.
     pub checks: Vec<Check>,
 }
 
@@ -130,7 +130,8 @@ impl Findings {
     #[must_use]
     pub fn for_host(host: &Host, config: &Config) -> Self {
         let mut checks = Vec::new();
-        processor::check(host, config, &mut checks);
+        placement::check(host, config, &mut checks);
+        processor::check(host, &mut checks);
         memory::check(host, config, &mut checks);
         network::check(host, &mut checks);
         storage::check(host, config, &mut checks);

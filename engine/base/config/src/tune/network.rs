@@ -87,7 +87,7 @@ fn backlog(host: &Host) -> Check {
 fn busy_poll(host: &Host) -> Check {
     let (name, purpose) = (
         "busy-poll",
-        "a shard polls the network card directly instead of waiting for an interrupt",
+        "socket reads and the portable runtime poll the network card instead of waiting for an interrupt; waits on io_uring do not",
     );
     let read = |key: &str| host.number(&format!("/proc/sys/net/core/{key}"));
     let (Some(poll), Some(read)) = (read("busy_poll"), read("busy_read")) else {

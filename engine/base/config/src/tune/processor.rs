@@ -1,7 +1,6 @@
-//! CPU checks: cores, quota, isolation, governor, clock source and interrupts.
+//! CPU checks: quota, governor, clock source and interrupts.
 
 use super::{BootSetting, Check, Host};
-use crate::config::Config;
 
 const CPUS: &str = "/sys/devices/system/cpu";
 const CLOCKS: &str = "/sys/devices/system/clocksource/clocksource0";
@@ -20,30 +19,11 @@ const MIN_INTERRUPTS: u64 = 100_000;
 /// The share of device interrupts on one core, in percent, above which they count as unbalanced.
 const MAX_CORE_SHARE_PERCENT: u64 = 90;
 
-pub(super) fn check(host: &Host, config: &Config, checks: &mut Vec<Check>) {
-    checks.push(cores(host, config));
+pub(super) fn check(host: &Host, checks: &mut Vec<Check>) {
     checks.push(quota(host));
-    checks.push(isolation(host));
     checks.push(governor(host));
     checks.push(clock(host));
     checks.push(interrupts(host));
-}
-
-fn cores(host: &Host, config: &Config) -> Check {
-    let (name, purpose) = (
-        "cores",
-        "each shard is pinned to a core of its own and spins before it sleeps",
-    );
-    let Some(cores) = host.cores() else {
-        return Check::unknown(name, "not reported in /proc/self/status", purpose);
-    };
-    let shards = usize::from(config.cores.shards(cores.len()).get());
-    let found = format!("{shards} shards on {} cores", cores.len());
-    let check = Check::passing(name, found, purpose);
-    check.fail_unless(
-        shards <= cores.len(),
-        "--cores all, or give the process more cores",
-    )
 }
 
 fn quota(host: &Host) -> Check {
@@ -59,20 +39,6 @@ fn quota(host: &Host) -> Check {
         text.starts_with("max"),
         "echo max > /sys/fs/cgroup/cpu.max (docker: leave --cpus out, use --cpuset-cpus)",
     )
-}
-
-fn isolation(host: &Host) -> Check {
-    let (name, purpose) = (
-        "isolated-cores",
-        "no other work is put on the shards' cores, so that none waits for a time slice",
-    );
-    match host.text(&format!("{CPUS}/isolated")) {
-        None => Check::unknown(name, "not reported by the kernel", purpose),
-        Some(list) if list.is_empty() => Check::passing(name, "none", purpose).needs_review(
-            "isolcpus=1-N nohz_full=1-N on the kernel's command line, and taskset -c 1-N millrace",
-        ),
-        Some(list) => Check::passing(name, list, purpose),
-    }
 }
 
 fn governor(host: &Host) -> Check {

@@ -192,7 +192,11 @@ fn io_uring(host: &Host) -> Check {
     );
     let file = "/proc/sys/kernel/io_uring_disabled";
     match host.number(file) {
-        None => Check::passing(name, "no switch: always permitted", purpose),
+        None => Check::passing(
+            name,
+            "no sysctl disables it; `millrace check` tries it",
+            purpose,
+        ),
         Some(level) => Check::passing(
             name,
             format!("kernel.io_uring_disabled is {level}"),
@@ -210,7 +214,7 @@ fn open_files(host: &Host, config: &Config) -> Check {
     let Some(limit) = host.limit("Max open files") else {
         return Check::unknown(name, "not reported in /proc/self/limits", purpose);
     };
-    let cores = host.cores().map_or(1, |cores| cores.len());
+    let cores = host.allowed_cpus().map_or(1, |cpus| cpus.as_slice().len());
     let desired =
         crate::checks::required_open_files(config, config.cores.shards(cores).get().into());
     Check::passing(name, limit.to_string(), purpose)

@@ -37,7 +37,10 @@ const TUNED_HOST: &[(&str, &str)] = &[
     ("proc/sys/net/core/busy_poll", "50\n"),
     ("proc/sys/net/core/busy_read", "50\n"),
     ("sys/fs/cgroup/cpu.max", "max 100000\n"),
-    ("sys/devices/system/cpu/isolated", "1-3\n"),
+    ("sys/devices/system/cpu/isolated", "0-3\n"),
+    ("sys/devices/system/cpu/cpu0/topology/core_cpus_list", "0\n"),
+    ("sys/dev/block/msi_irqs/24", "msix\n"),
+    ("proc/irq/24/effective_affinity_list", "0-3\n"),
     (
         "sys/devices/system/cpu/cpu0/cpufreq/scaling_governor",
         "performance\n",
@@ -266,6 +269,11 @@ fn optional_tuning_does_not_fail() {
 fn values_that_the_host_does_not_expose_are_unknown() {
     for (name, path) in [
         ("cores", "proc/self/status"),
+        (
+            "placement",
+            "sys/devices/system/cpu/cpu0/topology/core_cpus_list",
+        ),
+        ("device-interrupts", "sys/dev/block/msi_irqs/24"),
         ("locked-memory", "proc/self/limits"),
         ("file-system", "proc/self/mountinfo"),
         ("interrupts", "proc/interrupts"),

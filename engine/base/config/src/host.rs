@@ -3,7 +3,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::file_system::Mount;
+use crate::cpu_list::CpuList;
+use crate::file_system::{Mount, resolve};
+
+/// For tests: the variable that names a directory with substitutes for `/proc` and `/sys`.
+const ROOT_VARIABLE: &str = "MILLRACE_TEST_KERNEL";
+
+/// Returns the directory that contains `/proc` and `/sys`.
+pub(crate) fn kernel_root() -> PathBuf {
+    std::env::var_os(ROOT_VARIABLE).map_or_else(|| "/".into(), PathBuf::from)
+}
 
 /// A host's kernel files, under a root directory.
 #[derive(Clone, Debug)]
@@ -15,7 +24,7 @@ impl Host {
     /// Returns the local host.
     #[must_use]
     pub fn local() -> Self {
-        Self::at("/")
+        Self::at(kernel_root())
     }
 
     /// Returns the host whose `/proc` and `/sys` are under `root`.
@@ -29,18 +38,30 @@ impl Host {
     }
 
     /// Returns the trimmed content of a file.
-    pub(super) fn text(&self, path: &str) -> Option<String> {
+    pub(crate) fn text(&self, path: &str) -> Option<String> {
         let text = fs::read_to_string(self.path(path)).ok()?;
         Some(text.trim().to_owned())
     }
 
     /// Returns the number in a file.
-    pub(super) fn number(&self, path: &str) -> Option<u64> {
+    pub(crate) fn number(&self, path: &str) -> Option<u64> {
         self.text(path)?.parse().ok()
     }
 
+    /// Returns the list of CPUs in a file.
+    pub(crate) fn cpu_list(&self, path: &str) -> Option<CpuList> {
+        CpuList::parse(&self.text(path)?)
+    }
+
+    /// Returns an existing path with its symbolic links resolved.
+    pub(crate) fn resolve(&self, path: &str) -> Option<String> {
+        let resolved = self.path(path).canonicalize().ok()?;
+        let relative = resolved.strip_prefix(self.root.canonicalize().ok()?).ok()?;
+        Some(format!("/{}", relative.to_str()?))
+    }
+
     /// Returns the word in brackets, as in `always [madvise] never`.
-    pub(super) fn selected_option(&self, path: &str) -> Option<String> {
+    pub(crate) fn selected_option(&self, path: &str) -> Option<String> {
         let text = self.text(path)?;
         let (_, rest) = text.split_once('[')?;
         let (chosen, _) = rest.split_once(']')?;
@@ -48,7 +69,7 @@ impl Host {
     }
 
     /// Returns the sorted names in a directory.
-    pub(super) fn names(&self, directory: &str) -> Vec<String> {
+    pub(crate) fn names(&self, directory: &str) -> Vec<String> {
         let entries = fs::read_dir(self.path(directory)).into_iter().flatten();
         let names = entries.flatten().map(|entry| entry.file_name());
         let mut names: Vec<String> = names.filter_map(|name| name.into_string().ok()).collect();
@@ -57,13 +78,13 @@ impl Host {
     }
 
     /// Returns whether a path exists.
-    pub(super) fn has(&self, path: &str) -> bool {
+    pub(crate) fn has(&self, path: &str) -> bool {
         self.path(path).exists()
     }
 
     /// Returns a soft limit of this process by its name in `/proc/self/limits`, or `u64::MAX` if
     /// unlimited.
-    pub(super) fn limit(&self, name: &str) -> Option<u64> {
+    pub(crate) fn limit(&self, name: &str) -> Option<u64> {
         let limits = self.text("/proc/self/limits")?;
         let line = limits.lines().find_map(|line| line.strip_prefix(name))?;
         match line.split_whitespace().next()? {
@@ -72,11 +93,16 @@ impl Host {
         }
     }
 
-    /// Returns the cores that this process may use.
-    pub(super) fn cores(&self) -> Option<Vec<usize>> {
+    /// Returns the CPUs that this process may use.
+    pub(crate) fn allowed_cpus(&self) -> Option<CpuList> {
         let status = self.text("/proc/self/status")?;
         let mut lines = status.lines();
-        parse_list(lines.find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?)
+        let mask = CpuList::parse(lines.find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?)?;
+        // The mask may include CPUs that are offline.
+        Some(match self.cpu_list("/sys/devices/system/cpu/online") {
+            Some(online) => mask.iter().filter(|cpu| online.contains(*cpu)).collect(),
+            None => mask,
+        })
     }
 
     /// Returns the type of the file system that contains a directory, for example `xfs`.
@@ -86,8 +112,8 @@ impl Host {
     }
 
     /// Returns the mount that contains a directory. The directory does not have to exist.
-    pub(super) fn mount(&self, directory: &Path) -> Option<Mount> {
-        let directory = std::path::absolute(directory).ok()?;
+    pub(crate) fn mount(&self, directory: &Path) -> Option<Mount> {
+        let directory = resolve(&std::path::absolute(directory).ok()?);
         let info = self.text("/proc/self/mountinfo")?;
         let mounts = info.lines().filter_map(Mount::parse);
         mounts
@@ -95,15 +121,4 @@ impl Host {
             // Among equal mount points, the last mount hides the earlier ones.
             .max_by_key(|mount| mount.point.components().count())
     }
-}
-
-/// Parses a list such as `0-3,8`.
-fn parse_list(text: &str) -> Option<Vec<usize>> {
-    let mut numbers = Vec::new();
-    for part in text.trim().split(',').filter(|part| !part.is_empty()) {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last): (usize, usize) = (first.parse().ok()?, last.parse().ok()?);
-        numbers.extend(first..=last);
-    }
-    Some(numbers)
 }
