@@ -4,26 +4,24 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use millrace_model::{ErrorCode, ProducerId, Timestamp};
-use regex::{Regex, RegexBuilder};
+use millrace_patterns::{Alphabet, Pattern};
 
 use crate::transaction::Transaction;
 use crate::{ListedTransaction, TransactionState};
 
 /// Maximum bytes of a transactional id pattern.
 const MAX_PATTERN_LEN: usize = 1_024;
-/// Maximum bytes of a compiled pattern.
-const MAX_PATTERN_PROGRAM: usize = 1 << 20;
 
 /// Kafka states that are valid in a filter but never match a transaction here.
 const NEVER_LISTED: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// A filter for listing transactions. The default matches all.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListFilter {
     states: Option<Vec<TransactionState>>,
     producer_ids: BTreeSet<ProducerId>,
     open_for_ms: Option<i64>,
-    pattern: Option<Regex>,
+    pattern: Option<Pattern>,
     /// Limits the list to this many transactions after this id.
     page: Option<(String, usize)>,
 }
@@ -100,7 +98,7 @@ impl ListFilter {
             && self
                 .pattern
                 .as_ref()
-                .is_none_or(|pattern| pattern.is_match(transactional_id));
+                .is_none_or(|pattern| pattern.matches(transactional_id));
         passes.then(|| ListedTransaction {
             transactional_id: transactional_id.to_owned(),
             producer_id,
@@ -109,29 +107,9 @@ impl ListFilter {
     }
 }
 
-impl PartialEq for ListFilter {
-    fn eq(&self, other: &Self) -> bool {
-        let pattern = |filter: &Self| filter.pattern.as_ref().map(|it| it.as_str().to_owned());
-        self.states == other.states
-            && self.producer_ids == other.producer_ids
-            && self.open_for_ms == other.open_for_ms
-            && self.page == other.page
-            && pattern(self) == pattern(other)
-    }
-}
-
-fn compile(pattern: &str) -> Result<Regex, ErrorCode> {
+fn compile(pattern: &str) -> Result<Pattern, ErrorCode> {
     if pattern.len() > MAX_PATTERN_LEN {
         return Err(ErrorCode::InvalidRegularExpression);
     }
-    // Compile the bare pattern first: unbalanced parentheses could otherwise escape the anchoring
-    // group.
-    let anchored = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
-    anchored.map_err(|_| ErrorCode::InvalidRegularExpression)
-}
-
-fn build(pattern: &str) -> Result<Regex, regex::Error> {
-    RegexBuilder::new(pattern)
-        .size_limit(MAX_PATTERN_PROGRAM)
-        .build()
+    Pattern::new(pattern, Alphabet::Unicode).map_err(|_| ErrorCode::InvalidRegularExpression)
 }

@@ -14,13 +14,6 @@ pub const MAX_ID_LEN: usize = 1_024;
 /// Maximum bytes of a regular expression. It allows a few hundred names and fits in a record key.
 pub const MAX_REGEX_LEN: usize = 16 * 1_024;
 
-/// Maximum bytes of a compiled regular expression. It fits any sensible pattern and keeps the
-/// compile time of a hostile one (`(a{99}){99}`) to milliseconds.
-pub(super) const MAX_REGEX_PROGRAM: usize = 1024 * 1024;
-
-/// Maximum nesting depth of a regular expression, because the parser is recursive.
-pub(super) const MAX_REGEX_NESTING: u32 = 50;
-
 /// Maximum distinct regular expressions per group. Each must be matched again when topics change,
 /// and members of a group nearly always share one.
 pub const MAX_GROUP_REGEXES: usize = 100;

@@ -1,13 +1,12 @@
 //! Resolves a regular expression to the topics whose whole name matches.
 //!
-//! The syntax is RE2, as in Kafka, restricted to ASCII because topic names are ASCII. Matching is
-//! linear in the length of the names, and the compiled size is bounded.
+//! The syntax is that of RE2/J, as in Kafka.
 
 use millrace_model::ErrorCode;
-use regex::bytes::{Regex, RegexBuilder};
+use millrace_patterns::{Alphabet, Pattern};
 
 use super::failure;
-use super::limits::{INTERNAL_TOPICS, MAX_REGEX_LEN, MAX_REGEX_NESTING, MAX_REGEX_PROGRAM};
+use super::limits::{INTERNAL_TOPICS, MAX_REGEX_LEN};
 use crate::{Failure, TopicsImage};
 
 /// Returns the matching topics, sorted.
@@ -39,14 +38,14 @@ fn matching<'a>(
     expression: &str,
     names: impl Iterator<Item = &'a String>,
 ) -> Result<Vec<String>, Failure> {
-    let regex = compile(expression)?;
+    let pattern = compile(expression)?;
     Ok(names
-        .filter(|name| !INTERNAL_TOPICS.contains(&name.as_str()) && regex.is_match(name.as_bytes()))
+        .filter(|name| !INTERNAL_TOPICS.contains(&name.as_str()) && pattern.matches(name))
         .cloned()
         .collect())
 }
 
-fn compile(expression: &str) -> Result<Regex, Failure> {
+fn compile(expression: &str) -> Result<Pattern, Failure> {
     if expression.len() > MAX_REGEX_LEN {
         let len = expression.len();
         return Err(failure(
@@ -54,27 +53,12 @@ fn compile(expression: &str) -> Result<Regex, Failure> {
             format!("a regular expression may have at most {MAX_REGEX_LEN} bytes, not {len}"),
         ));
     }
-    // Compile the bare expression first: unbalanced parentheses could otherwise escape the
-    // anchoring group.
-    build(expression)
-        .and_then(|_| build(&format!("^(?:{expression})$")))
-        .map_err(|error| {
-            // The last line holds the message; the lines above it mark the position.
-            let error = error.to_string();
-            let reason = error.lines().last().unwrap_or_default();
-            failure(
-                ErrorCode::InvalidRegularExpression,
-                format!("`{expression}` is not a regular expression: {reason}"),
-            )
-        })
-}
-
-fn build(expression: &str) -> Result<Regex, regex::Error> {
-    RegexBuilder::new(expression)
-        .unicode(false)
-        .size_limit(MAX_REGEX_PROGRAM)
-        .nest_limit(MAX_REGEX_NESTING)
-        .build()
+    Pattern::new(expression, Alphabet::Ascii).map_err(|reason| {
+        failure(
+            ErrorCode::InvalidRegularExpression,
+            format!("`{expression}` is not a regular expression: {reason}"),
+        )
+    })
 }
 
 #[cfg(test)]
