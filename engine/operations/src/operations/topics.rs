@@ -236,7 +236,14 @@ pub async fn delete(
         TopicRef::Id(_) => names::find(shard, topic).map(|resolved| resolved.name),
     };
     if let Ok(name) = &name {
-        caller.authorize_resource_or_cluster(Operation::Delete, Resource::topic(name))?;
+        let resource = Resource::topic(name);
+        caller.authorize_resource_or_cluster(Operation::Delete, resource)?;
+        // `Delete` implies `Describe`, unless an ACL denies that. Kafka then refuses the deletion.
+        if !caller.can(Operation::Delete, Resource::CLUSTER)
+            && !caller.can(Operation::Describe, resource)
+        {
+            caller.authorize(Operation::Describe, resource)?;
+        }
     }
     check_deletion(&shard.config())?;
     let name = name?;

@@ -65,15 +65,16 @@ pub(super) async fn list(
                 .and_then(|resolved| resolved.partition(partition.partition_index));
             let is_duplicate =
                 duplicates.contains(&(topic.name.as_str(), partition.partition_index));
-            queries.push(log.and_then(|log| {
-                if is_duplicate {
+            let is_valid = match is_duplicate {
+                true => {
                     let message = "the partition is in the request twice";
-                    return Err(Rejection::new(ErrorCode::InvalidRequest, message));
+                    Err(Rejection::new(ErrorCode::InvalidRequest, message))
                 }
-                check_timestamp(partition.timestamp, version)?;
-                let position = position(partition.timestamp);
-                Ok((log, (position, epoch(partition.current_leader_epoch))))
-            }));
+                false => check_timestamp(partition.timestamp, version),
+            };
+            let leader_epoch = epoch(partition.current_leader_epoch);
+            let query = (position(partition.timestamp), leader_epoch);
+            queries.push(is_valid.and(log).map(|log| (log, query)));
         }
     }
     let timeout = u64::try_from(request.timeout_ms)

@@ -7,8 +7,8 @@
 //! deleted topic.
 //!
 //! **Invariant:** a client that has seen a topic can commit to it and is assigned its partitions
-//! immediately. Neither a commit nor a subscription waits for the pause, and a commit is never
-//! attributed to an earlier topic of the same name.
+//! immediately. Neither a commit nor a subscription waits for the pause, a commit is never
+//! attributed to an earlier topic of the same name, and no offset of a deleted topic is returned.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
@@ -104,7 +104,8 @@ impl Images {
         queue.remove(at)
     }
 
-    /// Returns whether the coordinators know all topics that a request commits or subscribes to.
+    /// Returns whether the coordinators know all topics that a request commits or subscribes to, and
+    /// all deletions that affect the offsets that it reads.
     fn is_all_known(&self, request: &Request) -> bool {
         let delivered = self.delivered.borrow();
         let deleted = self.deleted.borrow();
@@ -136,6 +137,7 @@ impl Images {
                 let mut names = heartbeat.subscribed_topics.iter().flatten();
                 names.all(|name| is_known(name, 0))
             }
+            Request::FetchOffsets(_) | Request::DeleteOffsets { .. } => deleted.is_empty(),
             Request::Share { .. } => !request.creates_share_group(),
             _ => true,
         }

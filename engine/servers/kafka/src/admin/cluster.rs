@@ -188,6 +188,13 @@ impl TopicPage<'_> {
             });
             return;
         }
+        if self.remaining == 0 {
+            self.next = Some(Cursor {
+                topic_name: name,
+                partition_index: 0,
+            });
+            return;
+        }
         let cluster = self.shard.metadata().cluster();
         let Some(topic) = cluster.topic_by_name(&name) else {
             let code = match is_valid_name(&name) {
@@ -210,9 +217,6 @@ impl TopicPage<'_> {
                 topic_name: name.clone(),
                 partition_index: i32::try_from(first + count).unwrap_or(i32::MAX),
             });
-            if count == 0 {
-                return;
-            }
         }
         self.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(name),

@@ -43,9 +43,6 @@ const GROUP_FEATURES: [(&str, i16); 2] = [("share.version", 2), ("streams.versio
 /// The highest level of `transaction.version`.
 const LAST_TRANSACTION_VERSION: u8 = 2;
 
-/// The first version whose response has no per-feature results.
-const FIRST_WITHOUT_RESULTS: i16 = 2;
-
 /// Adds the supported and finalized features to an ApiVersions response.
 pub(crate) fn with_features(
     cluster: &Cluster,
@@ -145,9 +142,8 @@ pub(crate) async fn update_features(
         }
     }
     let failed = results.iter().find_map(|result| result.as_ref().err());
-    // Later versions have only the top-level error field.
-    let top = failed.filter(|_| context.version >= FIRST_WITHOUT_RESULTS);
-    let (error_code, error_message) = code_and_message(top.cloned().map_or(Ok(()), Err));
+    // Some clients read only the top-level error, also in the versions that have results.
+    let (error_code, error_message) = code_and_message(failed.cloned().map_or(Ok(()), Err));
     let results = request.feature_updates.into_iter().zip(results);
     let results = results.map(|(update, result)| {
         let (error_code, error_message) = code_and_message(result);

@@ -117,7 +117,7 @@ async fn create(
             config_source: entry.source as i8,
             is_sensitive: false,
         });
-    Ok(CreatableTopicResult {
+    let result = CreatableTopicResult {
         name: topic.name.clone(),
         error_message: None,
         topic_id: if validate_only {
@@ -125,14 +125,19 @@ async fn create(
         } else {
             created.id
         },
-        num_partitions: i32::try_from(created.partitions).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(created.replication).unwrap_or(i16::MAX),
-        topic_config_error_code: match includes_settings {
-            true => ErrorCode::None as i16,
-            false => ErrorCode::TopicAuthorizationFailed as i16,
-        },
-        configs: includes_settings.then(|| configs.collect()),
         ..CreatableTopicResult::default()
+    };
+    Ok(match includes_settings {
+        true => CreatableTopicResult {
+            num_partitions: i32::try_from(created.partitions).unwrap_or(i32::MAX),
+            replication_factor: i16::try_from(created.replication).unwrap_or(i16::MAX),
+            configs: Some(configs.collect()),
+            ..result
+        },
+        false => CreatableTopicResult {
+            topic_config_error_code: ErrorCode::TopicAuthorizationFailed as i16,
+            ..result
+        },
     })
 }
 

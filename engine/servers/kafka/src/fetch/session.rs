@@ -108,9 +108,17 @@ impl Sessions {
         by_id: bool,
     ) -> Result<FetchPlan, ErrorCode> {
         if !is_full_fetch(request) {
+            let subscription = self.resume(request, by_id)?;
+            // As in Kafka, a session ends with its last partition.
+            let session = if subscription.len() == 0 {
+                self.close(request.session_id);
+                NO_SESSION
+            } else {
+                request.session_id
+            };
             return Ok(FetchPlan {
-                subscription: self.resume(request, by_id)?,
-                session: request.session_id,
+                subscription,
+                session,
                 is_incremental: true,
             });
         }

@@ -17,6 +17,9 @@ use super::{call_group, failure};
 /// The first version in which members generate their own ids.
 const FIRST_WITH_CLIENT_MEMBER_IDS: i16 = 1;
 
+/// The epoch with which a static member leaves temporarily.
+const LOWEST_MEMBER_EPOCH: i32 = -2;
+
 /// Handles ConsumerGroupHeartbeat.
 pub(in super::super) async fn consumer_group_heartbeat(
     shard: &Rc<Shard>,
@@ -32,6 +35,9 @@ pub(in super::super) async fn consumer_group_heartbeat(
     // With a broker-generated id, a lost response would leave an orphaned member (KIP-1082).
     if context.version >= FIRST_WITH_CLIENT_MEMBER_IDS && request.member_id.is_empty() {
         return invalid("the member id is empty");
+    }
+    if request.member_epoch < LOWEST_MEMBER_EPOCH {
+        return invalid("the member epoch is invalid");
     }
     let Ok(owned) = request.topic_partitions.map(owned_partitions).transpose() else {
         return invalid("the partition number is negative");

@@ -99,7 +99,7 @@ fn consumer_member(member: DescribedMember) -> Member {
         client_id: member.client.id,
         client_host: member.client.host,
         subscribed_topic_names: member.subscribed_topics,
-        subscribed_topic_regex: member.subscribed_regex,
+        subscribed_topic_regex: Some(member.subscribed_regex.unwrap_or_default()),
         assignment: described_assignment(current),
         target_assignment: described_assignment(target),
         member_type: match member.is_classic {

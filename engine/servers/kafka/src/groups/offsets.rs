@@ -298,10 +298,9 @@ fn topic_partitions(topic: OffsetFetchRequestTopic) -> (String, Vec<u32>) {
     (topic.name, numbers(topic.partition_indexes))
 }
 
-/// Drops negative partition numbers, which cannot have committed offsets.
+/// A negative number becomes one that no partition has, and is converted back for the response.
 fn numbers(partitions: Vec<i32>) -> Vec<u32> {
-    let partitions = partitions.into_iter();
-    partitions.filter_map(|p| u32::try_from(p).ok()).collect()
+    partitions.into_iter().map(i32::cast_unsigned).collect()
 }
 
 /// Builds the response for a single group. Before version 2 there is no top-level error code, so
@@ -363,7 +362,7 @@ fn partition(offset: DescribedOffset) -> OffsetFetchResponsePartition {
 }
 
 fn batched_partition(offset: DescribedOffset) -> OffsetFetchResponsePartitions {
-    let partition_index = i32::try_from(offset.partition).unwrap_or(i32::MAX);
+    let partition_index = offset.partition.cast_signed();
     let (committed_offset, epoch, metadata) = match offset.committed {
         None => (i64::from(NONE), None, String::new()),
         Some(committed) => (

@@ -72,8 +72,12 @@ pub(in super::super) async fn txn_offset_commit(
         epoch: ProducerEpoch(request.producer_epoch),
     };
     let caller = context.caller();
-    let committed = groups::commit_in_transaction(shard, &caller, transaction, commit);
-    let codes = match committed.await {
+    let committed = match count {
+        // Without a valid offset, the request must not start a transaction.
+        0 => Response::Committed(Vec::new()),
+        _ => groups::commit_in_transaction(shard, &caller, transaction, commit).await,
+    };
+    let codes = match committed {
         Response::Committed(codes) => codes,
         other => vec![failure(other).code; count],
     };
