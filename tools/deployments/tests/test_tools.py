@@ -24,6 +24,10 @@ def test_tools(engine: Engine) -> None:
     assert "exists" in broker.execute(*create).stderr
     assert broker.output(*create, "--if-not-exists") == ""
     assert broker.output("/opt/kafka/bin/kafka-topics.sh", "--list", *server) == "orders\n"
+    assert broker.output("kafka-topics", "--list", "--exclude-internal", *server) == "orders\n"
+    quorum = broker.output("/opt/kafka/bin/kafka-metadata-quorum.sh", *server, "describe", "--status").split()
+    assert quorum[:4] == ["ClusterId:", VARIABLES["CLUSTER_ID"], "LeaderId:", "1"]
+    assert "Java tools" in broker.execute("kafka-get-offsets.sh", *server).stderr
     assert "Partition: 1\tLeader: 1\tReplicas: 1\tIsr: 1" in broker.output("kafka-topics", *server, "--describe", "--topic", "orders")
     assert broker.output("kafka-broker-api-versions", *server) == "kafka:9092 (id: 1 rack: null)\n"
     assert broker.output("kafka-cluster", "cluster-id", *server) == f"Cluster ID: {VARIABLES['CLUSTER_ID']}\n"
@@ -55,3 +59,21 @@ def test_unsigned_tokens_stay_off_beside_other_mechanisms(engine: Engine) -> Non
     broker.copy("/tmp/client.properties", "security.protocol=SASL_PLAINTEXT\n")
     broker.output("kafka-topics", "--list", "--bootstrap-server", "kafka:9092", "--command-config", "/tmp/client.properties")
     assert "ends with a space" in broker.execute("env", "MILLRACE_USER=app", "MILLRACE_PASSWORD=app-secret ", "millctl", "topic", "list").stderr
+
+
+def test_bitnami_reads_its_jaas_file_and_runs_its_scripts(engine: Engine) -> None:
+    variables = {
+        "KAFKA_CFG_LISTENERS": "SASL_PLAINTEXT://:9092",
+        "KAFKA_CFG_ADVERTISED_LISTENERS": "SASL_PLAINTEXT://kafka:9092",
+        "KAFKA_CFG_SASL_ENABLED_MECHANISMS": "PLAIN",
+    }
+    users = 'KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required user_app="app-secret"; };'
+    mounts = {
+        "/bitnami/kafka/config/kafka_jaas.conf": engine.file("kafka_jaas.conf", users),
+        "/docker-entrypoint-initdb.d/first.sh": engine.file("first.sh", "echo done >/tmp/first\n"),
+    }
+    broker = engine.start("kafka", Options(variables, mounts=mounts)).wait_for()
+    Client("kafka:9092", login("app", "app-secret")).check()
+    assert broker.output("cat", "/tmp/first") == "done\n"
+    failing = engine.start("other", Options(mounts={"/docker-entrypoint-initdb.d/bad.sh": engine.file("bad.sh", "false\n")}))
+    assert failing.exit_code() == 2 and "bad.sh has failed" in failing.log()
