@@ -124,6 +124,10 @@ groups:
         expr: millrace_directory_state{state="offline"} == 1
         annotations:
           summary: The directory {{ $labels.directory }} of {{ $labels.instance }} is offline. Repair the disk and restart the broker.
+      - alert: MillraceClockWrong
+        expr: increase(millrace_clock_steps_total[15m]) > 0 or millrace_clock_skew_milliseconds > 5000
+        annotations:
+          summary: "The clock of {{ $labels.instance }} has stepped or differs from another broker's. Check it before the hold ends: millctl cluster health."
       - alert: MillraceDirectoryFault
         expr: millrace_directory_state{state=~"full|hung|slow"} == 1
         for: 1m

@@ -6,10 +6,12 @@
 mod aborted;
 mod appender;
 mod cache;
+mod clock_file;
 mod compaction;
 mod decoder;
 pub mod disk;
 mod error;
+mod expiry_time;
 mod files;
 mod filler;
 mod footer;
@@ -53,6 +55,7 @@ pub use compaction::{
 };
 pub use decoder::DecodeError;
 pub use error::{AppendError, ChangeError, Latch, LogProblem, OpenError, ReadError};
+pub use expiry_time::ExpiryClock;
 pub use frame_headers::find_frame_headers;
 pub use high_watermarks::{HighWatermarks, StoredHighWatermark};
 pub use index::IndexEntry;

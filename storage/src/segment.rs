@@ -9,7 +9,11 @@ use crate::retention::SegmentProperties;
 use crate::scan::FrameSummary;
 use millrace_model::LeaderEpochs;
 use millrace_model::{Offset, Timestamp};
+use std::collections::VecDeque;
 use std::rc::Rc;
+
+/// A time that is at most this far ahead of the clock does not count as the future.
+const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// A segment's lifecycle stage. Only the last segments of a log can be unsealed.
 #[derive(Clone, Debug)]
@@ -163,22 +167,22 @@ impl Segment {
     }
 
     /// Returns the properties that retention uses.
-    pub(crate) fn retention_properties(&self) -> SegmentProperties {
+    pub(crate) fn retention_properties(&self, age_origin: Timestamp) -> SegmentProperties {
         SegmentProperties {
             next: self.end,
             bytes: self.bytes(),
-            newest_timestamp: self.newest_timestamp(),
+            newest_timestamp: age_origin,
             sealed: self.is_sealed(),
         }
     }
 
     /// Returns the properties that compaction uses.
-    pub(crate) fn compaction_properties(&self) -> compaction::SegmentInfo {
+    pub(crate) fn compaction_properties(&self, age_origin: Timestamp) -> compaction::SegmentInfo {
         compaction::SegmentInfo {
             base: self.base,
             end: self.end,
             bytes: self.bytes(),
-            newest_timestamp: self.newest_timestamp(),
+            newest_timestamp: age_origin,
             created: self.created,
             sealed: self.is_sealed(),
             compacted_to: self.compacted_to,
@@ -187,12 +191,9 @@ impl Segment {
 
     /// Returns the time from which `local.retention.ms` counts. A record from the future must not
     /// keep this segment and all later ones on the disk, so the segment's own age then counts.
-    pub(crate) fn local_retention_start(&self, now: Timestamp) -> Timestamp {
-        const CLOCK_SKEW_MS: i64 = 60_000;
+    pub(crate) fn local_retention_start(&self, age_origin: Timestamp, now: Timestamp) -> Timestamp {
         match &self.stage {
-            _ if self.newest_timestamp().0 <= now.0.saturating_add(CLOCK_SKEW_MS) => {
-                self.newest_timestamp()
-            }
+            _ if !is_in_future(age_origin, now) => age_origin,
             Stage::Sealed { sealed_at, .. } => *sealed_at,
             Stage::Open | Stage::Closed(_) => self.created,
         }
@@ -208,6 +209,13 @@ impl Segment {
         }
     }
 
+    const fn sealed_at(&self) -> Option<Timestamp> {
+        match self.stage {
+            Stage::Sealed { sealed_at, .. } => Some(sealed_at),
+            Stage::Open | Stage::Closed(_) => None,
+        }
+    }
+
     fn index_mut(&mut self) -> &mut Index {
         let index = self
             .index
@@ -215,4 +223,40 @@ impl Segment {
             .expect("an unsealed segment has its index in memory");
         Rc::make_mut(index)
     }
+}
+
+/// Pairs each segment with the time from which its age counts, which is its newest timestamp.
+///
+/// A broker whose clock was ahead leaves timestamps in the future, which would keep their segment
+/// and all later ones. Such a segment counts from the next seal that is not in the future, because
+/// its records were appended before that. A future timestamp that a producer has chosen is honored.
+pub(crate) fn with_age_origins(
+    segments: &VecDeque<Segment>,
+    now: Timestamp,
+    broker_stamps_records: bool,
+) -> impl ExactSizeIterator<Item = (&Segment, Timestamp)> + Clone {
+    let past_seal = move |index: usize| {
+        let sealed_at = segments.get(index)?.sealed_at();
+        sealed_at.filter(|at| !is_in_future(*at, now))
+    };
+    let mut next_seal = 0;
+    segments.iter().enumerate().map(move |(index, segment)| {
+        let newest = segment.newest_timestamp();
+        let was_ahead = broker_stamps_records
+            || is_in_future(segment.created, now)
+            || segment.sealed_at().is_some_and(|at| is_in_future(at, now));
+        if !(was_ahead && is_in_future(newest, now)) {
+            return (segment, newest);
+        }
+        next_seal = next_seal.max(index);
+        while next_seal < segments.len() && past_seal(next_seal).is_none() {
+            next_seal += 1;
+        }
+        (segment, past_seal(next_seal).unwrap_or(newest))
+    })
+}
+
+/// Whether `time` is later than `now` by more than clocks usually differ.
+pub(crate) const fn is_in_future(time: Timestamp, now: Timestamp) -> bool {
+    time.0 > now.0.saturating_add(CLOCK_SKEW_MS)
 }

@@ -3,6 +3,7 @@
 use crate::OpenError;
 use crate::cache::Cache;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File as _, OpenMode};
+use crate::expiry_time::{ExpiryClock, ExpiryTime};
 use crate::files::Files;
 use crate::journal::Journal;
 use crate::layout::{
@@ -76,6 +77,7 @@ pub(crate) struct Shared<D: Disk> {
     pub(crate) cache: Rc<Cache<D>>,
     pub(crate) tails: Rc<TailPool<D>>,
     pub(crate) producers: Rc<ProducerBudget>,
+    pub(crate) expiry_time: ExpiryTime,
     memory_pressure: Rc<MemoryPressureSignal>,
     pub(crate) recycled_bytes: Cell<u64>,
     pub(crate) layout_upgrade: RefCell<Option<LayoutUpgrade>>,
@@ -108,6 +110,7 @@ impl<D: Disk> Shared<D> {
                 Rc::clone(&memory_pressure),
             )),
             producers: Rc::new(ProducerBudget::new(limits.producer_bytes)),
+            expiry_time: ExpiryTime::default(),
             memory_pressure,
             recycled_bytes: Cell::default(),
             layout_upgrade: RefCell::default(),
@@ -189,6 +192,7 @@ impl<D: Disk> Storage<D> {
             cache: Rc::clone(&first.cache),
             tails: Rc::clone(&first.tails),
             producers: Rc::clone(&first.producers),
+            expiry_time: first.expiry_time.clone(),
             memory_pressure: Rc::clone(&first.memory_pressure),
             next_log: Rc::clone(&first.next_log),
             ..Shared::new(disk, root, first.limits)
@@ -207,6 +211,11 @@ impl<D: Disk> Storage<D> {
     /// would take the local start for the log start offset.
     pub fn set_layout_upgrade(&self, upgrade: LayoutUpgrade) {
         self.shared.layout_upgrade.replace(Some(upgrade));
+    }
+
+    /// Sets the clock by which the data of all logs expires, also in the other data directories.
+    pub fn set_expiry_clock(&self, clock: ExpiryClock) {
+        self.shared.expiry_time.set_clock(clock);
     }
 
     /// Sets `producer.id.expiration.ms` for all logs; one day until it is called.

@@ -462,3 +462,34 @@ fn any_corrupt_byte_of_a_compacted_log_is_detected() {
         }
     }
 }
+
+#[test]
+fn a_tombstone_expires_by_the_expiry_time() {
+    let machine = Machine::new(1, compacted_settings());
+    let expiry = std::rc::Rc::new(std::cell::Cell::new(now()));
+    let clock = std::rc::Rc::clone(&expiry);
+    let clock = std::rc::Rc::new(move || clock.get());
+    machine.storage.set_expiry_clock(clock);
+    let (log, _) = machine.open();
+    append(&machine, &log, &[(99, None)]);
+    let has_tombstone_after_pass = |at| {
+        fill(&machine, &log, 60);
+        compact(&machine, &log, at, MEMORY);
+        read(&machine, &log, 0).contains_key(&0)
+    };
+    let ahead = now().0 + 1_000_000_000;
+    assert!(has_tombstone_after_pass(now().0));
+    assert!(has_tombstone_after_pass(ahead));
+    expiry.set(Timestamp(ahead));
+    assert!(!has_tombstone_after_pass(ahead));
+}
+
+#[test]
+fn timestamps_in_the_future_do_not_stop_compaction() {
+    let machine = Machine::new(1, compacted_settings());
+    let (log, _) = machine.open();
+    fill(&machine, &log, 60);
+    compact(&machine, &log, 1, MEMORY);
+    let records = read(&machine, &log, 0);
+    assert_eq!(max_per_key(&records, sealed_end(&machine)), 1);
+}

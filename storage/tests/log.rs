@@ -28,20 +28,12 @@ fn written_records_are_read_back_and_survive_a_restart() {
 }
 
 #[test]
-fn the_append_time_follows_a_clock_that_jumps_back_only_with_delayed_delivery() {
+fn the_append_time_follows_a_clock_that_jumps_back() {
+    let machine = Machine::new(1, small());
+    let (log, _) = machine.open();
     let future_time = Timestamp(now().0 + 1_000_000);
-    for (delivery_delay_max_ms, expected) in [(0, future_time), (1, now())] {
-        let machine = Machine::new(
-            1,
-            TopicSettings {
-                delivery_delay_max_ms,
-                ..small()
-            },
-        );
-        let (log, _) = machine.open();
-        log.append(future_time, &[frame(0, None)]).unwrap();
-        assert_eq!(append(&log, 10).append_timestamp, expected);
-    }
+    log.append(future_time, &[frame(0, None)]).unwrap();
+    assert_eq!(append(&log, 10).append_timestamp, now());
 }
 
 #[test]

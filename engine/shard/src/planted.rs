@@ -48,6 +48,8 @@ millrace_model::planted_faults! {
     LeaderCopyNotChecked,
     /// A log is removed because the metadata does not list it.
     UnknownLogsRemoved,
+    /// Data expires by the wall clock, whatever is known against it.
+    ExpiryByWallClock,
     /// A Fetch reads further partitions after its response is full.
     FetchReadsPastBudget,
     /// Each shard reads a whole response for a Fetch.

@@ -17,6 +17,7 @@ pub mod fuzz;
 mod gap;
 mod ids;
 mod key_hash;
+mod now;
 mod planted;
 mod secret;
 mod settings;
@@ -53,6 +54,7 @@ pub use ids::{
     Sequence, ShardCount, ShardId, Timestamp, TopicId, TopicIdError,
 };
 pub use key_hash::{murmur2, partition_of_key};
+pub use now::Now;
 pub use secret::Secret;
 pub use settings::{
     CompressionLevels, CompressionType, MIN_SEGMENT_BYTES, MIRROR_STATE, MIRRORED_SETTINGS,

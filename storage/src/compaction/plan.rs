@@ -126,9 +126,9 @@ impl Scope {
     }
 }
 
+/// A time in the future has the age zero, so that it blocks nothing unless a lag is set.
 fn is_younger(time: Timestamp, now: Timestamp, ms: u64) -> bool {
-    let age = now.0.saturating_sub(time.0);
-    !u64::try_from(age).is_ok_and(|age| age >= ms)
+    u64::try_from(now.0.saturating_sub(time.0)).unwrap_or(0) < ms
 }
 
 #[cfg(test)]

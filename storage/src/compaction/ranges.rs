@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{AbortedTransaction, frames};
 use millrace_model::{
-    EmptyFrame, FRAME_HEADER_LEN, Frame, FrameFilter, FrameHeader, LogId, Offset, Timestamp,
+    EmptyFrame, FRAME_HEADER_LEN, Frame, FrameFilter, FrameHeader, LogId, Now, Offset,
 };
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -27,7 +27,7 @@ pub struct RangeScan {
 #[derive(Clone, Copy, Debug)]
 pub struct TombstoneRules {
     /// The current time.
-    pub now: Timestamp,
+    pub now: Now,
     /// `delete.retention.ms`.
     pub delete_retention_ms: u64,
     /// Those from this offset on are retained.
@@ -84,7 +84,8 @@ impl RangeScan {
                 key_map: self.keys.key_map,
                 covered_to: self.end,
                 tombstones_from: rules.retain_from,
-                now: rules.now,
+                now: rules.now.wall,
+                expiry: rules.now.expiry,
                 delete_retention_ms: rules.delete_retention_ms,
             },
             filter: FrameFilter::default(),

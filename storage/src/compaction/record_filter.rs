@@ -15,7 +15,10 @@ pub(crate) struct RecordFilter {
     /// Tombstones and markers from this offset on are retained for a replica that has not copied
     /// them.
     pub(crate) tombstones_from: Offset,
+    /// The wall clock, from which new delete horizons count.
     pub(crate) now: Timestamp,
+    /// The time up to which delete horizons have passed.
+    pub(crate) expiry: Timestamp,
     /// `delete.retention.ms`.
     pub(crate) delete_retention_ms: u64,
 }
@@ -72,7 +75,7 @@ impl RecordFilter {
 
     /// Whether the delete horizon is set and has passed.
     pub(crate) fn is_expired(&self, delete_horizon: Timestamp) -> bool {
-        delete_horizon != Timestamp::default() && delete_horizon <= self.now
+        delete_horizon != Timestamp::default() && delete_horizon <= self.expiry
     }
 
     /// Returns the delete horizon for a frame that ends at `next` and holds retained tombstones or

@@ -87,7 +87,7 @@ impl<D: Disk> State<D> {
     }
 
     pub(super) fn age_ms(&self, since: Timestamp) -> u64 {
-        u64::try_from(self.last_now.0.saturating_sub(since.0)).unwrap_or(0)
+        u64::try_from(self.clock.0.saturating_sub(since.0)).unwrap_or(0)
     }
 
     /// Whether the pending frames are acknowledged from memory and too few for a large write.

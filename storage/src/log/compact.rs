@@ -85,7 +85,9 @@ impl<D: Disk> Log<D> {
         if !state.settings.cleanup_policy.compacts() || self.may_compact(&state).is_err() {
             return None;
         }
-        let scope = scope_of(&mut state, now)?;
+        state.advance_clock(now);
+        state.update_expiry();
+        let scope = scope_of(&mut state)?;
         scope.is_due(&state.settings).then_some(scope.urgency)
     }
 
@@ -141,7 +143,9 @@ impl<D: Disk> Log<D> {
     /// Returns when to check again whether compaction is due, if nothing else changes.
     pub(super) fn next_compaction_check(&self, state: &State<D>) -> Option<Timestamp> {
         let compacts = state.settings.cleanup_policy.compacts() && !state.is_tiered();
-        let properties = state.segments.iter().map(Segment::compaction_properties);
+        let properties = state
+            .aged_segments()
+            .map(|(it, origin)| it.compaction_properties(origin));
         let check = || next_check(properties, &state.settings, state.clock);
         compacts.then(check).flatten()
     }
@@ -161,17 +165,22 @@ impl<D: Disk> Log<D> {
         memory: usize,
         result: &mut CompactionResult,
     ) -> Result<(), EarlyExit> {
-        let (scope, segments, now, delete_retention_ms) = {
+        let (scope, segments, expiry, delete_retention_ms) = {
             let mut state = self.shared.state.borrow_mut();
             state.advance_clock(now);
             self.may_compact(&state)?;
-            let now = state.clock;
-            let Some(scope) = scope_of(&mut state, now) else {
+            state.update_expiry();
+            let Some(scope) = scope_of(&mut state) else {
                 return Ok(());
             };
             let segments = state.segments.range(scope.segments.clone()).cloned();
             let segments: Vec<Segment> = segments.collect();
-            (scope, segments, now, state.settings.delete_retention_ms)
+            (
+                scope,
+                segments,
+                state.expiry,
+                state.settings.delete_retention_ms,
+            )
         };
         let aborted = Arc::new(self.aborted_in(&segments, result).await?);
         let key_map = self.build_key_map(&scope, &segments, &aborted, memory);
@@ -187,6 +196,7 @@ impl<D: Disk> Log<D> {
             covered_to,
             tombstones_from,
             now,
+            expiry,
             delete_retention_ms,
         };
         let mut pass = PassState {
@@ -348,8 +358,16 @@ impl<D: Disk> Log<D> {
 
 /// Returns the compactable segments. They end at or below the last stable offset, because later
 /// records may still be aborted.
-fn scope_of<D: Disk>(state: &mut State<D>, now: Timestamp) -> Option<Scope> {
+fn scope_of<D: Disk>(state: &mut State<D>) -> Option<Scope> {
     let stable = state.stable_below(state.compact_below);
-    let properties = state.segments.iter().map(Segment::compaction_properties);
-    scope(properties, &state.settings, state.log_start, stable, now)
+    let properties = state
+        .aged_segments()
+        .map(|(it, origin)| it.compaction_properties(origin));
+    scope(
+        properties,
+        &state.settings,
+        state.log_start,
+        stable,
+        state.expiry,
+    )
 }

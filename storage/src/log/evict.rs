@@ -75,11 +75,11 @@ impl<D: Disk> Log<D> {
         );
         let mut bytes_left: u64 = state.segments.iter().map(Segment::bytes).sum();
         let mut expired = ExpiredSegments::default();
-        for segment in state.segments.iter().take_while(|it| it.base < end) {
+        for (segment, origin) in state.aged_segments().take_while(|(it, _)| it.base < end) {
             bytes_left -= segment.bytes();
             let is_due = retention::is_older(
-                segment.local_retention_start(state.clock),
-                state.clock,
+                segment.local_retention_start(origin, state.clock),
+                state.expiry,
                 keep_ms,
             ) || keep_bytes.is_some_and(|keep| bytes_left >= keep);
             if !segment.is_sealed() {
@@ -105,14 +105,14 @@ impl<D: Disk> Log<D> {
     /// Returns when the oldest segment reaches `local.retention.ms`, if it is uploaded.
     pub(super) fn eviction_due(&self) -> Option<Timestamp> {
         let (state, end) = (self.shared.state.borrow(), self.evictable_end());
-        let oldest = state
-            .segments
-            .front()
-            .filter(|it| it.base < it.end && it.end <= end)?;
+        let (oldest, origin) = state
+            .aged_segments()
+            .next()
+            .filter(|(it, _)| it.base < it.end && it.end <= end)?;
         let keep = i64::try_from(state.settings.local_retention_limit_ms()?).ok()?;
         Some(Timestamp(
             oldest
-                .local_retention_start(state.clock)
+                .local_retention_start(origin, state.clock)
                 .0
                 .saturating_add(keep),
         ))
@@ -145,7 +145,9 @@ impl<D: Disk> Log<D> {
         let start = start.min(self.in_log_end()).max(self.log_start());
         let expired_count = {
             let state = self.shared.state.borrow();
-            let properties = state.segments.iter().map(Segment::retention_properties);
+            let properties = state
+                .aged_segments()
+                .map(|(it, origin)| it.retention_properties(origin));
             retention::below_start(properties, start, state.retain_from)
         };
         let (count, local_start) = self.take_confirmed(scope);

@@ -90,7 +90,7 @@ impl<D: Disk> State<D> {
             self.boundary = Some(BoundaryFrame {
                 base: frame.base,
                 position: placement.frame_at,
-                accepted_at: self.last_now,
+                accepted_at: self.clock,
             });
         }
     }

@@ -15,7 +15,7 @@ use crate::layout::start_marker_name;
 use crate::planted::{Planted, is_planted};
 use crate::producers::{self, Producers};
 use crate::retention::{self, ExpiredSegments, SegmentProperties};
-use crate::segment::{Segment, Stage};
+use crate::segment::{Segment, Stage, is_in_future};
 use crate::start_file::{DeletedSegmentsState, StartFile};
 use crate::watch::GateGuard;
 use millrace_model::{Offset, Timestamp};
@@ -64,6 +64,7 @@ impl<D: Disk> Log<D> {
         {
             let mut state = self.shared.state.borrow_mut();
             state.advance_clock(now);
+            state.update_expiry();
             state.expire_producers();
             if state.is_retry_due() {
                 state.retry();
@@ -96,16 +97,16 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().exceeds_retention_size
     }
 
-    /// Returns when retention will next have something to delete if the log receives no writes, or
-    /// `None` for never.
+    /// Returns the expiry time at which retention will next have something to delete if the log
+    /// receives no writes, or `None` for never.
     #[must_use]
     pub fn retention_due(&self) -> Option<Timestamp> {
         let expired = self.expired();
         let state = self.shared.state.borrow();
         if expired.segments > 0 || expired.seal_last {
-            return Some(state.clock);
+            return Some(state.expiry);
         }
-        let oldest = state.segments.front().filter(|s| s.end > s.base);
+        let oldest = state.aged_segments().next().filter(|(s, _)| s.end > s.base);
         let due =
             oldest.and_then(|it| retention::due(expiry_properties(&state, it), &state.settings));
         due.into_iter().chain(self.eviction_due()).min()
@@ -130,9 +131,12 @@ impl<D: Disk> Log<D> {
             .segments
             .back()
             .filter(|s| !s.is_sealed() && s.end > s.base);
-        let seal_at = open.map(|segment| after(segment.created, state.segment_age_ms()));
+        let seal_at = open.map(|segment| match is_in_future(segment.created, state.clock) {
+            true => state.clock,
+            false => after(segment.created, state.segment_age_ms()),
+        });
         let immediate = (state.exceeds_retention_size || state.tiering.is_changed)
-            .then_some(state.last_now.max(state.retry_removal_at));
+            .then_some(state.clock.max(state.retry_removal_at));
         let release = state.in_use_since.map(|since| after(since, IDLE_AFTER_MS));
         let compact_at = self.next_compaction_check(&state);
         let is_finite = |at: &Timestamp| at.0 < i64::MAX;
@@ -271,7 +275,7 @@ impl<D: Disk> Log<D> {
         let since = state
             .unsynced_since
             .filter(|_| state.settings.write_caching);
-        since.is_some_and(|since| state.last_now.0.saturating_sub(since.0) >= flush_ms)
+        since.is_some_and(|since| state.clock.0.saturating_sub(since.0) >= flush_ms)
     }
 
     async fn flush_if_due(&self, report: &mut MaintenanceReport) -> Result<(), DiskError> {
@@ -326,7 +330,9 @@ impl<D: Disk> Log<D> {
             return self.expired();
         }
         let state = self.shared.state.borrow();
-        let properties = state.segments.iter().map(Segment::retention_properties);
+        let properties = state
+            .aged_segments()
+            .map(|(it, origin)| it.retention_properties(origin));
         ExpiredSegments {
             segments: retention::below_start(properties, state.log_start, state.retain_from),
             ..ExpiredSegments::default()
@@ -336,8 +342,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn expired(&self) -> ExpiredSegments {
         let state = self.shared.state.borrow();
         let properties = state
-            .segments
-            .iter()
+            .aged_segments()
             .map(|it| expiry_properties(&state, it));
         let (log_start, retain_from) = (state.log_start, state.retain_from);
         retention::expired(
@@ -345,7 +350,7 @@ impl<D: Disk> Log<D> {
             &state.settings,
             log_start,
             retain_from,
-            state.clock,
+            state.expiry,
         )
     }
 
@@ -551,8 +556,11 @@ impl<D: Disk> Log<D> {
 
 /// Returns the properties by which a segment expires. The evicted records before it expire with it, so
 /// it counts as no older than they may be.
-fn expiry_properties<D: Disk>(state: &State<D>, segment: &Segment) -> SegmentProperties {
-    let mut properties = segment.retention_properties();
+fn expiry_properties<D: Disk>(
+    state: &State<D>,
+    (segment, origin): (&Segment, Timestamp),
+) -> SegmentProperties {
+    let mut properties = segment.retention_properties(origin);
     if state.has_evicted() {
         properties.newest_timestamp = properties.newest_timestamp.max(state.tiering.head.newest);
     }

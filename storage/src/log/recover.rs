@@ -252,6 +252,7 @@ impl<D: Disk> Recovery<'_, D> {
         let limit = self.start.truncate_to.filter(|_| is_last);
         let file = self.open(base, OpenMode::Read).await?;
         let mut segment = Segment::new(base, self.now);
+        let expiry = self.storage.expiry_time.at(self.now);
         segment.has_file = true;
         let mut log_start = Offset::ZERO;
         let (mut write, mut last_valid_write) = ((base, Position::ZERO), (base, Position::ZERO));
@@ -276,7 +277,7 @@ impl<D: Disk> Recovery<'_, D> {
                     producers.confirm_below(frame.next);
                     // A segment may span many expiration times, and more producers than fit in memory.
                     let expiration_ms = self.storage.producers.expiration_ms.get();
-                    producers.expire(frame.append_timestamp.min(self.now), expiration_ms);
+                    producers.expire(frame.append_timestamp.min(expiry), expiration_ms);
                 }
             })
             .await?;

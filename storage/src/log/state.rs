@@ -11,6 +11,7 @@ use super::tiers::Tiering;
 use crate::Latch;
 use crate::appender::{Appender, WriteHeaderState};
 use crate::disk::Disk;
+use crate::expiry_time::ExpiryTime;
 use crate::journal::LogProgress;
 use crate::kept_file::KeptFile;
 use crate::lost_file::LostRange;
@@ -22,7 +23,7 @@ use crate::space::Space;
 use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
 use crate::storage::Shared;
 use millrace_model::LeaderEpochs;
-use millrace_model::{LeaderEpoch, Offset, ProduceLimits, Timestamp, TopicSettings};
+use millrace_model::{LeaderEpoch, Offset, ProduceLimits, Timestamp, TimestampType, TopicSettings};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
@@ -136,10 +137,11 @@ pub(crate) struct State<D: Disk> {
     pub(crate) writes: PauseState,
     pub(crate) space: Space,
     pub(crate) spares: Vec<Spare>,
-    /// The latest time that any caller has passed in. It never decreases.
+    /// The wall-clock time that a caller has passed in last. It can step in either direction.
     pub(crate) clock: Timestamp,
-    /// The time most recently passed in. It decreases if the system clock is set back.
-    pub(crate) last_now: Timestamp,
+    /// The time against which the age of data is measured, as of [`State::update_expiry`].
+    pub(crate) expiry: Timestamp,
+    expiry_time: ExpiryTime,
     /// The time of last use, while the log may hold pages, indexes or files that it releases when
     /// idle. `None` once they are released.
     pub(crate) in_use_since: Option<Timestamp>,
@@ -239,7 +241,8 @@ impl<D: Disk> State<D> {
             writes: PauseState::Running,
             spares: Vec::new(),
             clock: now,
-            last_now: now,
+            expiry: storage.expiry_time.at(now),
+            expiry_time: storage.expiry_time.clone(),
             in_use_since: Some(now),
             was_read: false,
             read_ends: VecDeque::new(),
@@ -301,7 +304,7 @@ impl<D: Disk> State<D> {
         if matches!(self.latch, None | Some(Latch::Full)) {
             self.latch = Some(Latch::Full);
         }
-        self.probe_at = add_ms(self.last_now, FULL_PROBE_MS);
+        self.probe_at = add_ms(self.clock, FULL_PROBE_MS);
         self.roll_back_unacknowledged();
     }
 
@@ -357,42 +360,59 @@ impl<D: Disk> State<D> {
     /// Removes producers that have been inactive for `producer.id.expiration.ms`.
     pub(crate) fn expire_producers(&mut self) {
         let expiration_ms = self.producer_share.expiration_ms();
-        self.producers.expire(self.clock, expiration_ms);
-        self.producers.expire_guards(self.clock, expiration_ms);
+        self.producers.limit_times(self.clock);
+        self.producers.expire(self.expiry, expiration_ms);
+        self.producers.expire_guards(self.expiry, expiration_ms);
         self.producer_share.set(self.producers.len());
     }
 
-    /// Advances the time to `now`. If the caller's clock goes backwards, the log's clock holds
-    /// still, but pending flushes and retries are not delayed.
+    /// Follows the caller's wall clock.
     pub(crate) fn advance_clock(&mut self, now: Timestamp) {
-        if now < self.last_now {
-            self.probe_at = self.probe_at.min(add_ms(now, FULL_PROBE_MS));
-            self.retry_removal_at = self.retry_removal_at.min(add_ms(now, REMOVAL_RETRY_MS));
-            self.unsynced_since = self.unsynced_since.map(|since| since.min(now));
-            for frame in self.boundary.iter_mut().chain(&mut self.deferred) {
-                frame.accepted_at = frame.accepted_at.min(now);
-            }
+        if now < std::mem::replace(&mut self.clock, now) {
+            self.restart_timers(now);
+            self.update_expiry();
         }
-        self.last_now = now;
-        // Delays count from the append time, so it must not stay in the future after a clock jump.
-        if now > self.clock || self.settings.delays() {
-            self.clock = now;
+    }
+
+    /// Reads the broker's expiry time, which also makes the broker notice a step of its clock.
+    pub(crate) fn update_expiry(&mut self) {
+        self.expiry = self.expiry_time.at(self.clock);
+    }
+
+    /// Keeps a backward step from delaying flushes and retries. A forward step only ends them early.
+    #[cold]
+    fn restart_timers(&mut self, now: Timestamp) {
+        self.probe_at = self.probe_at.min(add_ms(now, FULL_PROBE_MS));
+        self.retry_removal_at = self.retry_removal_at.min(add_ms(now, REMOVAL_RETRY_MS));
+        self.unsynced_since = self.unsynced_since.map(|since| since.min(now));
+        self.in_use_since = self.in_use_since.map(|since| since.min(now));
+        self.opened_at = self.opened_at.min(now);
+        for frame in self.boundary.iter_mut().chain(&mut self.deferred) {
+            frame.accepted_at = frame.accepted_at.min(now);
         }
+    }
+
+    /// Returns the segments, each with the time from which its age counts.
+    pub(crate) fn aged_segments(
+        &self,
+    ) -> impl ExactSizeIterator<Item = (&Segment, Timestamp)> + Clone {
+        let stamps_records = self.settings.message_timestamp_type == TimestampType::LogAppendTime;
+        crate::segment::with_age_origins(&self.segments, self.clock, stamps_records)
     }
 
     /// Postpones segment deletion after a failure.
     pub(crate) fn postpone_removal(&mut self) {
-        self.retry_removal_at = add_ms(self.last_now, REMOVAL_RETRY_MS);
+        self.retry_removal_at = add_ms(self.clock, REMOVAL_RETRY_MS);
     }
 
     /// Whether segment deletion is still postponed.
     pub(crate) fn is_removal_postponed(&self) -> bool {
-        self.last_now < self.retry_removal_at
+        self.clock < self.retry_removal_at
     }
 
     /// Whether it is time to retry the writes that are pending on a full disk.
     pub(crate) fn is_retry_due(&self) -> bool {
-        self.retry_at().is_some_and(|at| at <= self.last_now)
+        self.retry_at().is_some_and(|at| at <= self.clock)
     }
 
     /// Returns when to retry writing acknowledged frames after a full disk.
@@ -436,7 +456,7 @@ impl<D: Disk> State<D> {
         self.reapply_commit();
         if end == self.appender.written().offset {
             self.unsynced_bytes = 0;
-            let since = self.buffered_since.min(self.last_now);
+            let since = self.buffered_since.min(self.clock);
             self.unsynced_since = self.appender.has_pending().then_some(since);
         } else if let Some(frame) = self.deferred {
             self.unsynced_bytes = self.appender.written().position.since(frame.position) as u64;

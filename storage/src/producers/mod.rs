@@ -133,6 +133,9 @@ pub(crate) struct Producers {
     by_id: BTreeMap<ProducerId, Box<Producer>>,
     /// Every known producer, under a time at which it was active. Appends leave the entry alone; `expire` moves it when it is due.
     by_age: BTreeSet<(Timestamp, ProducerId)>,
+    /// The latest append time so far. A new producer was active no earlier than this, even if a leader
+    /// whose clock is behind has stamped its batch.
+    latest: Timestamp,
     undo: VecDeque<Undo>,
     unstable: UnstableTransactions,
     guards: Guards,
@@ -274,6 +277,7 @@ impl Producers {
 
     /// Applies an appended frame. Returns the transaction that it aborts, if any.
     pub(crate) fn apply_frame(&mut self, frame: &FrameSummary) -> Option<AbortedTransaction> {
+        self.latest = self.latest.max(frame.append_timestamp);
         if let Some(batch) = &frame.producer {
             self.record(batch, frame.base, frame.next, frame.append_timestamp);
             return None;
@@ -404,6 +408,15 @@ impl Producers {
         }
     }
 
+    /// Keeps an append time in the future from delaying the expiry of the producers that followed it.
+    pub(crate) fn limit_times(&mut self, now: Timestamp) {
+        self.latest = self.latest.min(now);
+        while let Some(&(_, id)) = self.by_age.last().filter(|(at, _)| *at > now) {
+            self.by_age.pop_last();
+            self.by_age.insert((now, id));
+        }
+    }
+
     /// Removes guards that are older than `producer.id.expiration.ms`.
     pub(crate) fn expire_guards(&mut self, now: Timestamp, expiration_ms: i64) {
         self.guards
@@ -463,16 +476,21 @@ impl Producers {
     ) {
         match self.by_id.get_mut(&id) {
             Some(existing) => **existing = producer,
-            None => self.insert(id, producer),
+            None => self.insert_at(id, producer, producer.last_appended().max(self.latest)),
         }
         self.undo.push_back(Undo { base, id, previous });
     }
 
     fn insert(&mut self, id: ProducerId, producer: Producer) {
+        self.latest = self.latest.max(producer.last_appended());
+        self.insert_at(id, producer, producer.last_appended());
+    }
+
+    fn insert_at(&mut self, id: ProducerId, producer: Producer, active_at: Timestamp) {
         if is_planted(Planted::EvictedProducers) && self.by_id.len() >= 10_000 {
             self.by_id.pop_first();
         }
-        self.by_age.insert((producer.last_appended(), id));
+        self.by_age.insert((active_at, id));
         self.by_id.insert(id, Box::new(producer));
     }
 }

@@ -193,3 +193,19 @@ fn rollback_removes_a_new_producer() {
     producers.roll_back(Offset(0));
     assert_eq!((producers.len(), producers.by_age.len()), (0, 0));
 }
+
+#[test]
+fn a_new_producer_is_no_older_than_the_batches_before_it_unless_those_are_in_the_future() {
+    for (latest, kept_until) in [(5_000, 6_000), (1_000_000, 6_500)] {
+        let mut producers = Producers {
+            latest: Timestamp(latest),
+            ..Producers::default()
+        };
+        producers.record(&batch(0, 0, 9), Offset(0), Offset(10), Timestamp(1));
+        producers.limit_times(Timestamp(5_500));
+        producers.expire(Timestamp(kept_until), 1_000);
+        assert_eq!(producers.len(), 1);
+        producers.expire(Timestamp(kept_until + 1), 1_000);
+        assert_eq!(producers.len(), 0);
+    }
+}

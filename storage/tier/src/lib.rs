@@ -43,4 +43,4 @@ pub use lookup::{
 pub use read_cache::ReadCache;
 pub use rebuild::{KnownState, preview_head, rebuild_head};
 pub use status::StoreStatus;
-pub use writer::{Claim, Retention, UploadedObject, Writer};
+pub use writer::{Claim, FutureTimes, Retention, UploadedObject, Writer};

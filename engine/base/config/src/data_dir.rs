@@ -7,6 +7,7 @@
 //! | `meta.properties.copy` | the same; used if that file is damaged or missing |
 //! | `clean-shutdown` | exists only between a clean shutdown and the next start; contains that run's broker epoch |
 //! | `logs/`, `metadata/` | the partitions and the cluster metadata |
+//! | `clock` | the last reading of the wall clock, against which the next start is checked |
 //! | `disk-probe` | one block that a cluster member overwrites to measure its disk; never read |
 //! | `journal/` | batches not yet written to their logs, when the device is short of IOPS |
 //! | `placement` | with several directories: their IDs, and the directory of each partition |

@@ -10,6 +10,7 @@ use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::TaskWatch;
 use millrace_operations::operations::share_sessions::ShareSessionCount;
 use millrace_shard::audit::AuditFile;
+use millrace_shard::clock::BrokerClock;
 use millrace_shard::partition::Journals;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::shard::access::SharedRules;
@@ -74,6 +75,7 @@ impl SharedShardInputs {
         let journals: Vec<_> = journals
             .map(|_| Journals::new(self.config.journal, self.shards))
             .collect();
+        let clock = BrokerClock::default();
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
         let listeners = self.config.kafka_listeners();
@@ -91,6 +93,7 @@ impl SharedShardInputs {
                 epoch: self.epoch,
                 cluster_id: Arc::clone(&self.cluster_id),
                 config: Arc::clone(&self.config),
+                clock: clock.clone(),
                 mesh_endpoint,
                 listeners: shard_sockets,
                 identity: self.identity.server().clone(),

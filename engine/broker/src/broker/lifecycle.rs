@@ -24,6 +24,7 @@ use millrace_net::{
     TcpAcceptor, TransportLimits,
 };
 use millrace_operations::backup::{self, Backups};
+use millrace_operations::cluster_queries::clocks::{self, ClockComparisons};
 use millrace_operations::cluster_queries::{LagHistory, Redrives};
 use millrace_operations::coordinator;
 use millrace_operations::delays::Movers;
@@ -34,7 +35,7 @@ use millrace_operations::operations::share_sessions::ShareSessionCount;
 use millrace_operations::queues::{self, Queues};
 use millrace_runtime::{across, quiesce, sleep};
 use millrace_shard::audit::AuditFile;
-use millrace_shard::clock;
+use millrace_shard::clock::{self, BrokerClock};
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::partition::{DirectoryParts, JournalGroup};
 use millrace_shard::peers::ControllerPeers;
@@ -44,7 +45,7 @@ use millrace_shard::shard::exchange::{Exchange, Mailboxes};
 use millrace_shard::shard::mesh::MeshEndpoint;
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::services::Services;
-use millrace_shard::shard::{Shard, ShardParts, ShardRegistry, condition};
+use millrace_shard::shard::{Shard, ShardParts, ShardRegistry, condition, restore_clock};
 use millrace_storage::disk::ShardDisk;
 use millrace_tier::Bucket;
 
@@ -91,6 +92,7 @@ pub(crate) struct ShardInputs {
     pub(crate) startup_role: StartupRole,
     /// The broker-wide throttle for follower catch-up.
     pub(crate) throttle: Arc<Throttle>,
+    pub(crate) clock: BrokerClock,
     pub(crate) directories: Arc<DirectorySet>,
     /// The shard's journal in each data directory.
     pub(crate) journals: Vec<Arc<JournalGroup>>,
@@ -249,6 +251,7 @@ fn compose(
         broker: inputs.broker,
         cluster_id: inputs.cluster_id,
         config: inputs.config,
+        clock: inputs.clock,
         mesh_endpoint: inputs.mesh_endpoint,
         exchange,
         certificates: inputs.certificates,
@@ -277,6 +280,7 @@ fn compose(
             Box::new(Movers::default()),
             Box::new(Backups::default()),
             Box::new(Mirrors::default()),
+            Box::new(ClockComparisons::default()),
         ]),
     });
     (shard, listeners)
@@ -369,6 +373,8 @@ async fn load_metadata(
             };
             bootstrap::check(&inputs.config, &initial_metadata.published.cluster).await?;
             // No shard has opened a log yet.
+            let (storage, is_standalone) = (&directories[0].storage, inputs.peer.is_none());
+            restore_clock(&inputs.clock, &inputs.config, storage, is_standalone).await;
             directories::drain_journals(directories).await?;
             for member in members {
                 // A failed shard reports its own error.
@@ -393,6 +399,7 @@ async fn serve(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     queues::start(&shard);
     backup::start(&shard);
     mirror::start(&shard);
+    clocks::start(&shard);
     shard.stop_requested().await;
     endpoint
         .shut_down("the broker is shutting down", CLOSE_TIMEOUT)

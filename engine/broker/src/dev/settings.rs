@@ -27,6 +27,7 @@ pub(super) const DEFAULTS: &[(&str, &str)] = &[
     ("transaction.state.log.num.partitions", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.streams.initial.rebalance.delay.ms", "0"),
+    ("clock.step.hold.ms", "0"),
     ("log.level", "warn"),
 ];
 

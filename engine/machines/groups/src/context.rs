@@ -9,7 +9,10 @@ use crate::{Failure, GroupRecord, GroupSettings, Response, Ticket, TopicsImage};
 /// A group's context for one step. The coordinator appends `records` as one write, and releases
 /// `responses` once that write and all earlier ones of the group are durable.
 pub(crate) struct GroupContext<'a> {
+    /// The monotonic time, for deadlines.
     pub(crate) now: Timestamp,
+    /// The wall-clock time, for stored times.
+    pub(crate) wall: Timestamp,
     pub(crate) settings: &'a GroupSettings,
     pub(crate) topics: &'a TopicsImage,
     pub(crate) ids: &'a mut MemberIds,
@@ -24,6 +27,7 @@ impl<'a> GroupContext<'a> {
     pub(crate) const fn consumer_context(&self) -> RequestContext<'a> {
         RequestContext {
             now: self.now,
+            wall: self.wall,
             topics: self.topics,
             settings: self.settings,
         }

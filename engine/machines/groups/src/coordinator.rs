@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_model::coordinator::code_of_failed_write;
-use millrace_model::{ErrorCode, Timestamp};
+use millrace_model::{ErrorCode, Now, Timestamp};
 
 use crate::consumer::JOIN_EPOCH;
 use crate::context::{GroupContext, MemberIds};
@@ -139,7 +139,13 @@ impl Coordinator {
     ///
     /// # Panics
     /// If called twice.
-    pub fn loaded(&mut self, now: Timestamp, topics: Arc<TopicsImage>, effects: &mut Vec<Effect>) {
+    pub fn loaded(
+        &mut self,
+        now: impl Into<Now>,
+        topics: Arc<TopicsImage>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let now = now.into();
         assert_eq!(self.phase, Phase::Replaying, "the log is loaded once");
         self.phase = Phase::Serving;
         self.topics = topics;
@@ -159,7 +165,8 @@ impl Coordinator {
     /// # Panics
     /// If called before [`Coordinator::loaded`], or after a failed write. The caller must then
     /// create a new coordinator.
-    pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
+    pub fn handle(&mut self, now: impl Into<Now>, input: Input, effects: &mut Vec<Effect>) {
+        let now = now.into();
         assert_eq!(
             self.phase,
             Phase::Serving,
@@ -240,7 +247,7 @@ impl Coordinator {
 
     fn request(
         &mut self,
-        now: Timestamp,
+        now: Now,
         ticket: Ticket,
         client: Client,
         request: Request,
@@ -337,7 +344,7 @@ impl Coordinator {
 
     fn join(
         &mut self,
-        now: Timestamp,
+        now: Now,
         ticket: Ticket,
         client: Client,
         join: JoinGroup,
@@ -359,7 +366,7 @@ impl Coordinator {
 
     fn consumer_heartbeat(
         &mut self,
-        now: Timestamp,
+        now: Now,
         ticket: Ticket,
         client: &Client,
         heartbeat: &ConsumerHeartbeat,
@@ -379,13 +386,7 @@ impl Coordinator {
         });
     }
 
-    fn leave(
-        &mut self,
-        now: Timestamp,
-        ticket: Ticket,
-        leave: &LeaveGroup,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn leave(&mut self, now: Now, ticket: Ticket, leave: &LeaveGroup, effects: &mut Vec<Effect>) {
         if !self.groups.contains_key(&leave.group) {
             let results = vec![ErrorCode::UnknownMemberId; leave.members.len()];
             let response = Response::Left(results);
@@ -400,7 +401,7 @@ impl Coordinator {
 
     fn commit(
         &mut self,
-        now: Timestamp,
+        now: Now,
         ticket: Ticket,
         commit: CommitOffset,
         copied_since: Option<Timestamp>,
@@ -428,7 +429,7 @@ impl Coordinator {
             .respond_when_durable(&fetch.group, ticket, response, effects);
     }
 
-    fn withdrawn(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
+    fn withdrawn(&mut self, now: Now, ticket: Ticket, effects: &mut Vec<Effect>) {
         if let Some(name) = self.responses.withdraw(ticket) {
             self.with_group(now, &name, effects, |group, context| {
                 group.members.withdrawn(context, ticket);
@@ -436,7 +437,7 @@ impl Coordinator {
         }
     }
 
-    fn release_heartbeat(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
+    fn release_heartbeat(&mut self, now: Now, ticket: Ticket, effects: &mut Vec<Effect>) {
         if let Some(name) = self.responses.pending_group(ticket) {
             self.with_group(now, &name, effects, |group, context| {
                 group.members.release_heartbeat(context, ticket);
@@ -444,12 +445,7 @@ impl Coordinator {
         }
     }
 
-    fn topics_changed(
-        &mut self,
-        now: Timestamp,
-        topics: Arc<TopicsImage>,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn topics_changed(&mut self, now: Now, topics: Arc<TopicsImage>, effects: &mut Vec<Effect>) {
         let before = std::mem::replace(&mut self.topics, topics);
         let after = Arc::clone(&self.topics);
         let id = |image: &TopicsImage, topic: &str| image.by_name.get(topic).map(|topic| topic.id);
@@ -479,20 +475,22 @@ impl Coordinator {
         self.share_topics_changed(now, &new, effects);
     }
 
-    fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        if self.wake_at.is_some_and(|at| at <= now) {
+    fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if self.wake_at.is_some_and(|at| at <= now.monotonic) {
             self.wake_at = None;
         }
-        while let Some(name) = self.deadlines.pop_due(now) {
+        while let Some(name) = self.deadlines.pop_due(now.monotonic) {
             self.share_step(now, &name, effects, ShareGroup::tick);
             self.with_group(now, &name, effects, |group, context| {
                 group.members.tick(context)
             });
         }
-        if self.expiry_due.is_some_and(|due| due <= now) {
+        if self.expiry_due.is_some_and(|due| due <= now.monotonic) {
             self.expiry_due = None;
             for name in self.names() {
-                self.with_group(now, &name, effects, Group::expire);
+                self.with_group(now, &name, effects, |group, context| {
+                    group.expire(context, now.expiry);
+                });
             }
         }
     }
@@ -500,7 +498,7 @@ impl Coordinator {
     /// Runs `step` on a group, then emits its records and responses.
     fn with_group(
         &mut self,
-        now: Timestamp,
+        now: Now,
         name: &str,
         effects: &mut Vec<Effect>,
         step: impl FnOnce(&mut Group, &mut GroupContext<'_>),
@@ -509,7 +507,8 @@ impl Coordinator {
             return;
         };
         let mut context = GroupContext {
-            now,
+            now: now.monotonic,
+            wall: now.wall,
             settings: self.group_settings.get(name).unwrap_or(&self.settings),
             topics: &self.topics,
             ids: &mut self.ids,
@@ -590,11 +589,7 @@ impl Coordinator {
     }
 
     /// Creates the group if it does not exist and the commit is from a non-member.
-    fn create_for_commit(
-        &mut self,
-        now: Timestamp,
-        commit: &CommitOffset,
-    ) -> Result<(), ErrorCode> {
+    fn create_for_commit(&mut self, now: Now, commit: &CommitOffset) -> Result<(), ErrorCode> {
         if commit.generation_or_epoch >= 0 && !self.groups.contains_key(&commit.group) {
             return Err(ErrorCode::IllegalGeneration);
         }
@@ -605,13 +600,14 @@ impl Coordinator {
     }
 
     /// Creates the group if it does not exist. Returns false if that would exceed the group limit.
-    fn create(&mut self, now: Timestamp, name: &str) -> bool {
+    fn create(&mut self, now: Now, name: &str) -> bool {
         let max = usize::try_from(self.settings.max_groups).unwrap_or(usize::MAX);
         if !self.groups.contains_key(name) {
             if self.groups() >= max {
                 return false;
             }
-            self.groups.insert(name.to_owned(), Group::new(name, now));
+            self.groups
+                .insert(name.to_owned(), Group::new(name, now.wall));
         }
         true
     }
@@ -621,14 +617,14 @@ impl Coordinator {
     }
 
     /// Requests a tick at the nearest deadline, unless an earlier tick is pending.
-    fn request_tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    fn request_tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.groups.is_empty() {
             self.expiry_due = None;
         } else if self.expiry_due.is_none() {
             let retention_ms =
                 i64::try_from(self.settings.offsets_retention_ms).unwrap_or(i64::MAX);
             let interval_ms = EXPIRY_CHECK_INTERVAL_MS.min(retention_ms.max(1));
-            self.expiry_due = Some(after(now, interval_ms));
+            self.expiry_due = Some(after(now.monotonic, interval_ms));
         }
         let next = self
             .deadlines

@@ -98,7 +98,7 @@ impl Group {
         }
         let expire_timestamp = request.retention_ms.map(|retention_ms| {
             let retention_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
-            Timestamp(context.now.0.saturating_add(retention_ms))
+            Timestamp(context.wall.0.saturating_add(retention_ms))
         });
         let expire_timestamp = copied_since.map(|_| COPIED).or(expire_timestamp);
         let mut results = Vec::with_capacity(request.offsets.len());
@@ -117,7 +117,7 @@ impl Group {
                     // An unchanged copy is written again before it expires.
                     Some(COPIED) => {
                         existing.committed == offset.committed
-                            && context.now.0.abs_diff(existing.commit_timestamp.0) < half_retention
+                            && context.wall.0.abs_diff(existing.commit_timestamp.0) < half_retention
                     }
                     _ => existing.commit_timestamp >= since,
                 })
@@ -132,7 +132,7 @@ impl Group {
             }
             let value = OffsetValue {
                 committed,
-                commit_timestamp: context.now,
+                commit_timestamp: context.wall,
                 expire_timestamp,
             };
             let (topic, partition) = (&offset.topic, offset.partition);
@@ -185,7 +185,7 @@ impl Group {
         let tombstones = self.offsets.remove_topics(&self.name, |_| true);
         context.records.extend(tombstones);
         self.members
-            .add_tombstones(&mut context.records, context.now);
+            .add_tombstones(&mut context.records, context.wall);
         Ok(())
     }
 
@@ -200,18 +200,18 @@ impl Group {
     }
 
     /// Deletes expired offsets, and the group itself if nothing remains.
-    pub(crate) fn expire(&mut self, context: &mut GroupContext<'_>) {
+    pub(crate) fn expire(&mut self, context: &mut GroupContext<'_>, expiry_time: Timestamp) {
         if let Some(expiry) = self.members.expiry() {
             let is_subscribed = self.members.subscription();
             let retention_ms = context.settings.offsets_retention_ms;
             let tombstones =
                 self.offsets
-                    .expire(&self.name, context.now, retention_ms, expiry, is_subscribed);
+                    .expire(&self.name, expiry_time, retention_ms, expiry, is_subscribed);
             context.records.extend(tombstones);
         }
         if self.offsets.is_empty() && self.members.is_empty() {
             self.members
-                .add_tombstones(&mut context.records, context.now);
+                .add_tombstones(&mut context.records, context.wall);
         }
     }
 

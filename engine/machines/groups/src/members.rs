@@ -406,13 +406,13 @@ impl Members {
     /// Converts an empty group to the classic protocol.
     fn become_classic(&mut self, context: &mut GroupContext<'_>, name: &str) {
         if let Self::Streams(_) = self {
-            self.add_tombstones(&mut context.records, context.now);
+            self.add_tombstones(&mut context.records, context.wall);
         }
         if let Self::Consumer(group) = self {
             if group.epoch() > 0 {
                 context.records.extend(group.tombstones());
             }
-            *self = Self::empty(name, context.now);
+            *self = Self::empty(name, context.wall);
         }
     }
 

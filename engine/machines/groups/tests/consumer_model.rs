@@ -517,6 +517,7 @@ impl World {
     ) -> Result<Response, Failure> {
         let context = RequestContext {
             now: self.now,
+            wall: self.now,
             topics: &self.topics,
             settings: &self.settings,
         };
@@ -532,6 +533,7 @@ impl World {
     ) {
         let context = RequestContext {
             now: self.now,
+            wall: self.now,
             topics: &self.topics,
             settings: &self.settings,
         };

@@ -43,6 +43,7 @@ struct Fixture {
 fn request_context<'a>(topics: &'a TopicsImage, settings: &'a GroupSettings) -> RequestContext<'a> {
     RequestContext {
         now: Timestamp(0),
+        wall: Timestamp(0),
         topics,
         settings,
     }

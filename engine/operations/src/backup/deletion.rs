@@ -22,7 +22,7 @@ use super::{Backups, MAX_RETRY_BACKOFF, Task, heads, is_responsible, report, try
 /// Bounds the delay after a jump of the clock.
 const MAX_PAUSE: Duration = Duration::from_secs(3_600);
 
-/// The time of each topic's second purge, which removes what former leaders wrote late.
+/// The expiry time of each topic's second purge, which removes what former leaders wrote late.
 type SecondPurges = BTreeMap<TopicId, Timestamp>;
 
 /// Advances all deletions. Has no timer while there are none.
@@ -41,8 +41,11 @@ pub(super) async fn run(shard: Rc<Shard>) {
         let (mut result, mut pauses) = (Ok(()), Vec::new());
         for topic in cluster.deleted_topics() {
             let due = purge_time(&shard, topic).or_else(|| second_purges.get(&topic.id).copied());
-            let due = due.filter(|at| *at > clock::timestamp());
-            pauses.push(due.and_then(clock::until).unwrap_or(retry).min(MAX_PAUSE));
+            let now = shard.clock().now();
+            let due = due.filter(|at| *at > now.expiry);
+            // A hold may end at any time, so a grace period that is over by the wall clock is polled.
+            let pause = due.filter(|at| *at > now.wall).and_then(clock::until);
+            pauses.push(pause.unwrap_or(retry).min(MAX_PAUSE));
             if due.is_none() && is_responsible(&shard) {
                 result = advance(&shard, topic, &mut second_purges).await.and(result);
             }
@@ -110,7 +113,10 @@ async fn advance(
             try_all(partitions.map(|it| purge(bucket, it, topic.epoch)))
                 .await
                 .map_err(StoreError::from)?;
-            let second_pass_at = after(clock::timestamp(), shard.tiering().settings().trash_grace);
+            let second_pass_at = after(
+                shard.clock().expiry(),
+                shard.tiering().settings().trash_grace,
+            );
             if second_purges.insert(topic.id, second_pass_at).is_none() {
                 return Ok(());
             }

@@ -157,6 +157,7 @@ async fn respond(
             let logs = partitions.into_iter().map(LogId::from).collect();
             to_json(timeline::find_offsets(shard, caller, logs, times(&at)).await)
         }
+        ClusterQuery::Clock { has_changed } => to_json(super::clocks::report(shard, has_changed)),
         ClusterQuery::Changes => to_json(shard.audit().recent_changes()),
         ClusterQuery::Commit(group, offsets) => {
             let codes = progress::set_offsets(shard, caller, group, offsets).await?;

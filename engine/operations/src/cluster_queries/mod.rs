@@ -20,6 +20,7 @@
 //! as unavailable immediately, and is probed in the background until it returns. It is probed only
 //! while queries arrive. Writes neither use nor update that record.
 
+pub mod clocks;
 mod dead_letters;
 mod delays;
 mod groups;

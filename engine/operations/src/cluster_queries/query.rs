@@ -90,6 +90,9 @@ pub enum ClusterQuery {
     Redrive(super::Redrive),
     /// Commits the restored offsets that a group lacks.
     RestoreOffsets(crate::coordinator::groups::backup::GroupBackup),
+    /// The broker's wall clock. Returns a `ClockReport`. If the sender's clock has changed, the
+    /// receiver queries it in turn. Earlier releases reject it.
+    Clock { has_changed: bool },
 }
 
 impl ClusterQuery {
@@ -106,6 +109,7 @@ impl ClusterQuery {
                 | Self::Changes
                 | Self::Settings
                 | Self::Delays(_)
+                | Self::Clock { .. }
         )
     }
 

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 use millrace_model::coordinator::Ticket;
-use millrace_model::{ErrorCode, LeaderEpoch, LogId};
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, Now};
 use millrace_runtime::collections::HashMap;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::partition::Partition;
@@ -100,7 +100,7 @@ impl<M: Machine> Coordinator<M> {
             checkpoints,
             deadline_timer: DeadlineTimer::default(),
         });
-        coordinator.execute(shard, effects);
+        coordinator.execute(shard, shard.clock().now(), effects);
         coordinator.is_busy.set(false);
         coordinator.run();
         coordinator
@@ -193,7 +193,7 @@ impl<M: Machine> Coordinator<M> {
         let Some(shard) = self.shard.upgrade() else {
             return;
         };
-        let now = shard.coordinators::<M>().now();
+        let now = shard.clock().now().monotonic;
         match self.deadline_timer.handle_expiry(now) {
             TimerEvent::Due => self.feed(M::to_input(ShellEvent::Tick)),
             TimerEvent::Early(due) => self.deadline_timer.set(due, now, self),
@@ -269,24 +269,23 @@ impl<M: Machine> Coordinator<M> {
 
     fn handle(self: &Rc<Self>, shard: &Rc<Shard>, input: M::Input) {
         let mut effects = Vec::new();
-        let now = shard.coordinators::<M>().now();
+        let now = shard.clock().now();
         let mut machine = self.machine.borrow_mut();
         machine.handle(shard, now, input, &mut effects);
         drop(machine);
-        self.execute(shard, effects);
+        self.execute(shard, now, effects);
     }
 
-    fn execute(self: &Rc<Self>, shard: &Rc<Shard>, effects: Vec<M::Effect>) {
-        let now = shard.coordinators::<M>().now();
+    fn execute(self: &Rc<Self>, shard: &Rc<Shard>, now: Now, effects: Vec<M::Effect>) {
         for effect in effects {
             match M::to_shell_effect(effect) {
                 Effect::Append { write, batch } => {
                     let purpose = Purpose::Machine(write);
                     self.coordinator_log
-                        .append(purpose, &batch, now, &self.completion);
+                        .append(purpose, &batch, now.wall, &self.completion);
                 }
                 Effect::Respond { ticket, response } => self.respond(ticket, response),
-                Effect::WakeAt(due) => self.deadline_timer.set(due, now, self),
+                Effect::WakeAt(due) => self.deadline_timer.set(due, now.monotonic, self),
                 Effect::Action(action) => M::execute(self, shard, action),
             }
         }
@@ -311,7 +310,7 @@ impl<M: Machine> Coordinator<M> {
             millrace_log::debug!(log = %self.log, bytes, %start, what = M::KIND, "starting a coordinator checkpoint");
             self.coordinator_log.begin_checkpoint();
         }
-        let now = shard.coordinators::<M>().now();
+        let now = shard.clock().now().wall;
         for part in self.checkpoints.next_parts() {
             self.coordinator_log
                 .append(Purpose::Checkpoint, &part, now, &self.completion);

@@ -16,7 +16,6 @@ use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
 use millrace_shard::shard::Shard;
 use millrace_shard::trace::Reception;
 
-use super::ShardCoordinators;
 use super::checkpoint::{Checkpoints, min_bytes};
 use super::coordinator::Coordinator;
 use super::log::CoordinatorLog;
@@ -63,7 +62,7 @@ pub(super) async fn load<M: Machine>(
     let stats = replay(&partition, &mut machine).await?;
     let mut effects = Vec::new();
     // Nothing is awaited from here on, so no metadata change can be missed.
-    let now = shard.coordinators::<M>().now();
+    let now = shard.clock().now();
     machine.replayed_to(epoch, partition.log().accepted_end());
     machine.loaded(shard, now, &mut effects);
     let metrics = shard.metrics();

@@ -4,7 +4,8 @@ use std::rc::Rc;
 
 use millrace_model::coordinator::{LogBatch, RecordError, Ticket, WriteId};
 use millrace_model::{
-    ErrorCode, LeaderEpoch, LogId, Offset, ProducerEpoch, ProducerId, Timestamp, TransactionMarker,
+    ErrorCode, LeaderEpoch, LogId, Now, Offset, ProducerEpoch, ProducerId, Timestamp,
+    TransactionMarker,
 };
 use millrace_replication::cluster::Changed;
 use millrace_shard::metrics::Counter;
@@ -50,13 +51,13 @@ pub trait Machine: Sized + 'static {
     }
 
     /// Called when replay is complete. Nothing is awaited between this call and the first input.
-    fn loaded(&mut self, shard: &Rc<Shard>, now: Timestamp, effects: &mut Vec<Self::Effect>);
+    fn loaded(&mut self, shard: &Rc<Shard>, now: Now, effects: &mut Vec<Self::Effect>);
 
     /// Handles one input.
     fn handle(
         &mut self,
         shard: &Rc<Shard>,
-        now: Timestamp,
+        now: Now,
         input: Self::Input,
         effects: &mut Vec<Self::Effect>,
     );
@@ -132,7 +133,7 @@ pub enum Effect<M: Machine> {
         ticket: Ticket,
         response: M::Response,
     },
-    /// Set the deadline, replacing the previous one.
+    /// Set the deadline on the monotonic clock, replacing the previous one.
     WakeAt(Timestamp),
     /// A machine-specific action.
     Action(M::Action),

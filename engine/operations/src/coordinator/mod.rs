@@ -43,11 +43,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use millrace_model::{ErrorCode, LeaderEpoch, LogId, Timestamp};
+use millrace_model::{ErrorCode, LeaderEpoch, LogId};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::sleep;
-use millrace_shard::clock;
 use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::partition_name;
 use millrace_shard::planted::{Planted, is_planted};
@@ -92,8 +91,6 @@ pub struct Coordinators<M: Machine> {
     /// Raised once every coordinator whose log has a directory has a slot.
     all_discovered: Signal<()>,
     shared: M::Shared,
-    /// The origin of the coordinators' clock, which starts at wall-clock time and never jumps.
-    clock_origin: (Timestamp, Instant),
 }
 
 enum Slot<M: Machine> {
@@ -121,7 +118,6 @@ impl<M: Machine> Default for Coordinators<M> {
             changed: Notify::default(),
             all_discovered: Signal::default(),
             shared: M::Shared::default(),
-            clock_origin: (clock::timestamp(), millrace_runtime::now()),
         }
     }
 }
@@ -164,15 +160,6 @@ impl ShardCoordinators for Shard {
 }
 
 impl<M: Machine> Coordinators<M> {
-    /// Returns the coordinators' time in milliseconds since the Unix epoch. It is monotonic, so a
-    /// change of the wall clock expires no members or transactions.
-    fn now(&self) -> Timestamp {
-        let (start, since) = self.clock_origin;
-        let elapsed = millrace_runtime::elapsed(since).saturating_add(clock::offset());
-        let elapsed = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-        Timestamp(start.0.saturating_add_unsigned(elapsed))
-    }
-
     fn all_loaded(&self) -> Vec<Rc<Coordinator<M>>> {
         let slots = self.slots.borrow();
         let loaded = slots.values().filter_map(|slot| match slot {

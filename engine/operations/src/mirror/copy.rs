@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use millrace_kafka::PartitionData;
@@ -47,7 +47,7 @@ const REPORT_AFTER_MS: u64 = 10_000;
 const FETCH_STALL_MS: u64 = 2_000;
 
 /// How long a source may end before the copy, while its new leader learns the high watermark.
-const SHORTER_SOURCE_GRACE_MS: u64 = 30_000;
+const SHORTER_SOURCE_GRACE: Duration = Duration::from_millis(30_000);
 
 /// The least time for which a source is assumed to keep tombstones.
 const MIN_DELETE_RETENTION_MS: u64 = 5_000;
@@ -601,13 +601,14 @@ impl Settle for Writes {
 }
 
 /// Returns the stage in which a fault leaves the topic, if trying again cannot resolve it.
-fn stage_after(fault: &Fault, shorter_since: &mut Option<Timestamp>) -> Option<MirrorStage> {
+fn stage_after(fault: &Fault, shorter_since: &mut Option<Instant>) -> Option<MirrorStage> {
     match fault {
         Fault::Diverged(_) => Some(MirrorStage::Diverged),
         Fault::Stale(_) => Some(MirrorStage::Stale),
         Fault::Shorter { .. } => {
-            let since = *shorter_since.get_or_insert_with(clock::timestamp);
-            (age_ms(since) >= SHORTER_SOURCE_GRACE_MS).then_some(MirrorStage::Diverged)
+            let since = *shorter_since.get_or_insert_with(millrace_runtime::now);
+            (millrace_runtime::elapsed(since) >= SHORTER_SOURCE_GRACE)
+                .then_some(MirrorStage::Diverged)
         }
         Fault::OldFormat { .. } | Fault::Invalid { .. } | Fault::Gap(_) => None,
     }

@@ -205,6 +205,7 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument,
         storage: storage.problems(),
         filling: storage.nearly_full_directories(),
         mirrors: crate::mirror::health(shard).await?,
+        clock: shard.clock().with(|clock| clock.problems()),
         expiring: expiring.collect(),
         repairs: (repairs != RepairCounts::default()).then_some(repairs),
         delegation_key: shard

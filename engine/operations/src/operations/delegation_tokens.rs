@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_macros::boxed;
-use millrace_model::{ErrorCode, Secret};
+use millrace_model::{ErrorCode, Now, Secret};
 use millrace_net::TimeSlice;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{
@@ -84,7 +84,9 @@ impl<'a> TokenAdmin<'a> {
         let (renewers, key) = (renewers?, self.key()?);
         let random = random_bits()
             .map_err(|error| Rejection::new(ErrorCode::UnknownServerError, error.to_string()))?;
-        let issued_ms = clock::timestamp().0;
+        let now = self.shard.clock().now();
+        self.check_expires_none_early(now)?;
+        let issued_ms = now.wall.0;
         let max_ms = deadline(
             issued_ms,
             lifetime_ms,
@@ -112,6 +114,17 @@ impl<'a> TokenAdmin<'a> {
             hmac: key.hmac(&token.id),
             token: Arc::new(token),
         })
+    }
+
+    /// Issuing a token removes those that have expired by the wall clock, which may be wrong.
+    fn check_expires_none_early(&self, now: Now) -> Result<(), Rejection> {
+        let cluster = self.shard.metadata().cluster();
+        let mut tokens = cluster.tokens();
+        if tokens.any(|it| it.has_expired(now.wall.0) && !it.has_expired(now.expiry.0)) {
+            let message = "the broker's clock may be wrong, so it issues no delegation token now; see `millctl cluster health`";
+            return Err(Rejection::new(ErrorCode::RequestTimedOut, message));
+        }
+        Ok(())
     }
 
     /// Renews a token and returns its expiry. A period of 0 or less means the maximum.

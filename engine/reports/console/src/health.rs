@@ -107,6 +107,7 @@ impl ClusterSnapshot {
                 Ok(report) => {
                     check_storage(id, report, &mut findings);
                     check_certificates(id, report, &mut findings);
+                    check_clock(id, report, &mut findings);
                     check_replicas(id, report, &mut findings);
                 }
                 Err(reason) => {
@@ -249,6 +250,13 @@ fn check_certificates(id: BrokerId, report: &ProblemsDocument, findings: &mut Fi
             "broker {id} keeps its previous certificates because the new ones cannot be used: {reason}"
         );
         findings.add(Level::Degraded, Subject::Broker(id), text);
+    }
+}
+
+fn check_clock(id: BrokerId, report: &ProblemsDocument, findings: &mut Findings) {
+    for problem in &report.clock {
+        let text = format!("broker {id}: {problem}");
+        findings.add(Level::Warning, Subject::Broker(id), text);
     }
 }
 
@@ -421,6 +429,7 @@ mod tests {
             ("not_ready", json!("no keys"), Failure, "not ready: no keys"),
             ("disk", json!("slow"), Failure, "disk of broker 2 is slow"),
             ("storage", json!(["down"]), Failure, "broker 2: down"),
+            ("clock", json!(["stepped"]), Warning, "broker 2: stepped"),
             ("filling", json!(["/a"]), Warning, "broker 2: /a"),
             ("certificates", json!(["a.pem"]), Degraded, "used: a.pem"),
             ("expiring", expiry(-1), Failure, "expired"),

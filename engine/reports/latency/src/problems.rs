@@ -35,6 +35,10 @@ pub struct ProblemsDocument {
     /// The mirrors that lag or cannot follow their source. `/readyz` omits them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mirrors: Vec<String>,
+    /// The steps of the wall clock, its differences from other brokers' clocks, and their effect.
+    /// `/readyz` omits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clock: Vec<String>,
     /// The damage that was found and repaired, if any. `/readyz` omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repairs: Option<RepairCounts>,
@@ -149,6 +153,9 @@ impl fmt::Display for ProblemsDocument {
         }
         for problem in &self.mirrors {
             writeln!(f, "{}", visible(problem, MAX_MESSAGE_CHARS))?;
+        }
+        for problem in &self.clock {
+            writeln!(f, "clock: {}", visible(problem, MAX_MESSAGE_CHARS))?;
         }
         for records in &self.set_aside {
             writeln!(f, "set aside: {}", visible(records, MAX_MESSAGE_CHARS))?;

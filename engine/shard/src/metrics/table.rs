@@ -105,6 +105,7 @@ table! {
         "Cache memory released because of memory pressure." ReaderMemoryForPressure = "reader_memory_returned_under_pressure", Bytes;
         "Cache memory released because there were no recent writes." ReaderMemoryIdle = "reader_memory_returned_idle", Bytes;
         "Segments removed by retention." SegmentsRemoved = "segments_removed", Count;
+        "Steps of the wall clock against the monotonic clock." ClockSteps = "clock_steps", Count;
         "Stored bytes that the scrubber has validated." Scrubbed = "scrubbed", Bytes;
         "Logs in which the scrubber found damage." ScrubFindings = "scrub_findings", Count;
         "Repairs of damaged segments from other replicas." LogRepairs = "log_repairs", Count;
@@ -175,6 +176,8 @@ table! {
         "Offsets that mirror partitions have not copied yet, as of their last fetch." MirrorLag = "mirror_lag_offsets", Count;
         "Longest time since a mirror partition was caught up, in milliseconds." MirrorLagTime = "mirror_lag_milliseconds", Count;
         "Mirror partitions whose copy has failed." MirrorFailed = "mirror_failed_partitions", Count;
+        "Time by which deletion by age is behind the wall clock, in milliseconds. Only shard 0 reports it." ExpiryLag = "clock_expiry_lag_milliseconds", Count;
+        "Largest difference from another broker's wall clock, in milliseconds. Only shard 0 reports it." ClockSkew = "clock_skew_milliseconds", Count;
         "Open segment files." OpenFiles = "open_files", Count;
         "Segments of open logs." Segments = "segments", Count;
         "Size of the open logs on disk." LogBytes = "log", Bytes;

@@ -67,6 +67,8 @@ impl Shard {
         self.apply_settings(None);
         self.limit_connections();
         self.apply_producer_expiration();
+        let hold = self.config().clock_step_hold.0;
+        self.clock.with(|clock| clock.set_hold(hold));
         self.apply_cordons();
         for service in self.services.iter() {
             service.config_reloaded(self);

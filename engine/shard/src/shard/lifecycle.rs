@@ -39,6 +39,7 @@ use super::tiering::TieringState;
 use super::tiering::stores::Stores;
 use super::{MetadataImage, Shard, compaction, inbox, journal, maintenance};
 use crate::audit::{Audit, AuditFile};
+use crate::clock::{BrokerClock, ShardClock};
 use crate::join::JoinAll;
 use crate::metrics::ShardMetrics;
 use crate::pages::lent::Lender;
@@ -60,6 +61,7 @@ pub struct ShardParts {
     pub broker: BrokerId,
     pub cluster_id: Arc<str>,
     pub config: Arc<Config>,
+    pub clock: BrokerClock,
     pub mesh_endpoint: MeshEndpoint,
     pub exchange: Rc<Exchange>,
     pub certificates: LoadedCertificates,
@@ -192,11 +194,15 @@ impl Shard {
             is_releasing_spares: false.into(),
             task_watch: parts.task_watch,
             pause_timer: super::pause_timer::PauseTimer::default(),
+            clock: Rc::new(ShardClock::new(parts.clock)),
             config: LiveConfig::new(Config::clone(&config)),
         });
         for directory in shard.directories().all() {
             shard.uploads().guard_layout(directory);
         }
+        let clock = Rc::clone(&shard.clock);
+        let expiry = Rc::new(move || clock.expiry());
+        shard.directories().storage().set_expiry_clock(expiry);
         shard.apply_access_changes();
         shard.reload_quotas();
         shard.apply_producer_expiration();
@@ -216,6 +222,7 @@ impl Shard {
 
     /// Starts the maintenance tasks.
     pub fn start_maintenance(self: &Rc<Self>) {
+        self.watch_clock();
         self.announce_all_companions();
         self.tiering().resume_leader_recoveries();
         let open = maintenance::maintain_open_logs(Rc::clone(self));
@@ -319,6 +326,9 @@ impl Shard {
         crate::join::all(open.map(&checkpoint), CONCURRENT_CHECKPOINTS).await;
         for directory in self.directories().online() {
             super::recovery::high_watermarks::store(self, directory).await;
+        }
+        if self.id() == ShardId(0) {
+            self.store_clock().await;
         }
         unwritten
     }

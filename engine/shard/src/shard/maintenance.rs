@@ -16,6 +16,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use millrace_latency::history::STEP_MS;
 use millrace_model::{LogId, ShardId, Timestamp, TopicSettings};
 use millrace_net::TimeSlice;
 use millrace_net::task_watch::{Work, named};
@@ -125,7 +126,8 @@ pub(super) async fn maintain_open_logs(shard: Rc<Shard>) {
 }
 
 fn take_due(shard: &Shard) -> Vec<Rc<Partition>> {
-    let now = clock::timestamp();
+    // Reading all clocks detects a backward step, after which no deadline would be due.
+    let now = shard.clock.now().wall;
     let due = shard.maintenance.deadlines.take_due(now).into_iter();
     let open = due.filter_map(|log| {
         let partition = shard.partitions.open(log);
@@ -297,7 +299,7 @@ pub(super) async fn maintain_unopened_logs(shard: Rc<Shard>, directory: Rc<Direc
             };
             let evicts_early = settings.tiers() && shard.uploads().evicts_early(id);
             let is_known = |closed: &ClosedLogSchedule| {
-                clock::timestamp() < closed.due
+                closed.is_pending(shard.clock.expiry())
                     && Rc::ptr_eq(&closed.settings, &settings)
                     && (closed.evicts_early || !evicts_early)
             };
@@ -350,28 +352,37 @@ async fn sleep_check_interval(shard: &Shard) {
 
 /// The retention schedule of a closed log.
 struct ClosedLogSchedule {
-    /// When to check the log again, unless its topic's settings change.
+    /// The expiry time at which to check the log again, unless its topic's settings change.
     due: Timestamp,
     settings: Rc<TopicSettings>,
     /// Whether the last check evicted all uploaded segments.
     evicts_early: bool,
 }
 
-/// Opens a log to apply retention. Returns when it is next due.
+impl ClosedLogSchedule {
+    /// A check is never scheduled further ahead than the interval, unless the clock was set back.
+    fn is_pending(&self, expiry: Timestamp) -> bool {
+        (1..=UNOPENED_CHECK_INTERVAL_MS).contains(&self.due.0.saturating_sub(expiry.0))
+    }
+}
+
+/// Opens a log to apply retention. Returns the expiry time at which it is next due.
 pub(super) async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
     let latest_check = Timestamp(
-        clock::timestamp()
+        shard
+            .clock
+            .expiry()
             .0
             .saturating_add(UNOPENED_CHECK_INTERVAL_MS),
     );
     // The error is already logged, and the next check tries again.
     let Ok(partition) = shard.replica(id).await else {
-        return clock::timestamp();
+        return shard.clock.expiry();
     };
     shard.uploads().start(&partition);
     maintain(shard, &partition).await;
     let uploads = shard.uploads().next_due(&partition);
-    let has_uploads = uploads.is_some_and(|due| due <= clock::timestamp());
+    let has_uploads = uploads.is_some_and(|due| due <= shard.clock.expiry());
     let due = partition
         .log()
         .retention_due()
@@ -426,10 +437,8 @@ pub(super) async fn record_history(shard: Rc<Shard>) {
     let latencies = shard.metrics.latencies();
     loop {
         let end_ms = latencies.open_step(clock::system_ms).await;
-        sleep(Duration::from_millis(
-            end_ms.saturating_sub(clock::system_ms()),
-        ))
-        .await;
+        let remaining_ms = end_ms.saturating_sub(clock::system_ms());
+        sleep(Duration::from_millis(remaining_ms.min(STEP_MS))).await;
         latencies.close_step();
         super::recovery::high_watermarks::store_all(&shard);
         for service in shard.services.iter() {

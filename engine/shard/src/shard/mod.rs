@@ -8,6 +8,7 @@ pub mod access;
 mod budgets;
 mod calls;
 pub mod certificates;
+mod clock_watch;
 mod compaction;
 mod companions;
 pub mod condition;
@@ -69,6 +70,7 @@ use millrace_replication::Rejection;
 
 use crate::audit::Audit;
 use crate::budget::MemoryBudget;
+use crate::clock::ShardClock;
 use crate::metrics::ShardMetrics;
 use crate::notice::SignalWaiter;
 use crate::pages::lent::Lender;
@@ -98,6 +100,7 @@ use services::Services;
 use shutdown::ShutdownState;
 use tiering::{Tiering, TieringState, Uploads};
 
+pub use clock_watch::restore_clock;
 pub use directories::{Directories, DirectoryPlan};
 pub use dynamic::{apply_catch_up_limits, controller_settings};
 pub use lifecycle::{ShardParts, storage};
@@ -113,6 +116,7 @@ pub struct Shard {
     /// A reference to itself, for spawned tasks.
     weak_self: Weak<Self>,
     config: LiveConfig,
+    clock: Rc<ShardClock>,
     directories: DirectoriesState,
     partitions: Partitions,
     companions: CompanionLogs,
@@ -184,6 +188,10 @@ impl Shard {
     /// Returns the current configuration. Do not cache it, because SIGHUP can change it.
     pub fn config(&self) -> Rc<Config> {
         self.config.current()
+    }
+
+    pub fn clock(&self) -> &ShardClock {
+        &self.clock
     }
 
     pub fn metadata(&self) -> &MetadataImage {

@@ -105,7 +105,8 @@ impl ShardRegistry {
 }
 
 impl Shard {
-    async fn clock_advanced(&self) {
+    /// Reviews all deadlines after the clock has been advanced or has stepped.
+    pub(super) async fn clock_advanced(&self) {
         for service in self.services().iter() {
             service.clock_advanced();
         }

@@ -58,7 +58,7 @@ pub trait Service: Any {
         0
     }
 
-    /// Called after the clock has been advanced, which may make deadlines due.
+    /// Called after the clock has been advanced or has stepped, which may make deadlines due.
     fn clock_advanced(&self) {}
 
     /// Returns whether a task waits for memory that slow clients may hold, outside the shard's

@@ -59,6 +59,7 @@ impl Shard {
         self.gather_problems();
         self.gather_memory();
         self.gather_journal();
+        self.gather_clock();
         self.metrics
             .raise_to(Counter::Stalls, self.task_watch.stalls());
         gather_runtime_stats(&self.metrics);

@@ -7,7 +7,7 @@ use crate::planted::{Planted, is_planted};
 use crate::producers::{ProducerShare, Producers, Verdict};
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::scan::FrameSummary;
-use crate::segment::{Segment, SegmentEndState, Stage};
+use crate::segment::{Segment, SegmentEndState, Stage, is_in_future};
 use crate::{AppendError, Appended, Latch};
 use millrace_model::{FRAME_HEADER_LEN, Frame, MAX_FRAME_LEN, ProducedFrame, Timestamp};
 
@@ -44,7 +44,7 @@ impl<D: Disk> State<D> {
     /// Checks whether the log can currently accept a frame of this length.
     pub(in crate::log) fn admit(&self, len: usize) -> Result<(), AppendError> {
         match &self.latch {
-            Some(Latch::Full) if self.last_now >= self.probe_at => {}
+            Some(Latch::Full) if self.clock >= self.probe_at => {}
             Some(latch) => return Err(latch.clone().into()),
             None => {}
         }
@@ -95,10 +95,12 @@ impl<D: Disk> State<D> {
         last.end > last.base && (end.0 > self.settings.segment_bytes || self.is_aged(last))
     }
 
-    /// Whether a segment has reached the maximum age of an active segment.
+    /// Whether a segment has reached the maximum age of an active segment. One that was created in
+    /// the future has too, so that it takes no records of the corrected clock.
     pub(crate) fn is_aged(&self, segment: &Segment) -> bool {
         let age = self.clock.0.saturating_sub(segment.created.0);
         u64::try_from(age).is_ok_and(|age| age >= self.segment_age_ms())
+            || is_in_future(segment.created, self.clock)
     }
 
     /// Returns the maximum age of the active segment: `segment.ms`, or the maximum compaction lag
@@ -248,7 +250,7 @@ impl<D: Disk> State<D> {
             .expect("a missing entry was just pushed");
         if let Some(at) = placement.write_at {
             segment.add_write(at);
-            self.buffered_since = self.last_now;
+            self.buffered_since = self.clock;
         }
         segment.add_frame(placement.frame_at, frame);
         self.epochs.assign(frame.epoch, frame.base);
@@ -257,7 +259,7 @@ impl<D: Disk> State<D> {
         }
         self.producer_share.set(self.producers.len());
         self.in_use_since = Some(self.clock);
-        self.unsynced_since.get_or_insert(self.last_now);
+        self.unsynced_since.get_or_insert(self.clock);
         if self.has_small_cached_write() {
             self.appender.expose();
         }

@@ -17,6 +17,25 @@ pub struct Retention {
     pub before: Option<Timestamp>,
     /// Whole objects of up to this total size expire.
     pub excess_bytes: u64,
+    /// How to recognize the objects of a broker whose clock was ahead.
+    pub future: Option<FutureTimes>,
+}
+
+/// Recognizes objects whose timestamps are in the future because a broker's clock was ahead. They
+/// expire with the first later object that was appended before [`Retention::before`].
+#[derive(Clone, Copy, Debug)]
+pub struct FutureTimes {
+    /// Later times are in the future.
+    pub after: Timestamp,
+    /// Whether the timestamps of records are a broker's. Otherwise only append times are.
+    pub is_log_append_time: bool,
+}
+
+impl FutureTimes {
+    fn matches(self, entry: &Entry) -> bool {
+        entry.newest_timestamp > self.after
+            && (self.is_log_append_time || entry.first_appended > self.after)
+    }
 }
 
 impl Writer {
@@ -32,18 +51,22 @@ impl Writer {
     ) -> Result<Offset, TierError> {
         let (mut start, mut excess) = (self.draft.log_start, retention.excess_bytes);
         let mut unvisited: Vec<_> = self.draft.entries.iter().rev().copied().collect();
+        let is_old = |time| retention.before.is_some_and(|before| time < before);
+        // Whether objects with future timestamps lie between `start` and the current one.
+        let mut has_skipped = false;
         while let Some(entry) = unvisited.pop() {
-            if entry.bytes <= excess
-                || retention
-                    .before
-                    .is_some_and(|time| entry.newest_timestamp < time)
-            {
+            if has_skipped && is_old(entry.first_appended) {
+                (start, has_skipped) = (start.max(entry.base()), false);
+            }
+            if !has_skipped && (entry.bytes <= excess || is_old(entry.newest_timestamp)) {
                 excess = excess.saturating_sub(entry.bytes);
                 start = start.max(entry.end);
             } else if entry.is_page()
                 && let Some(children) = load_intact_page(bucket, self.head.log, entry.id).await?
             {
                 unvisited.extend(children.iter().rev());
+            } else if retention.future.is_some_and(|it| it.matches(&entry)) {
+                (excess, has_skipped) = (0, true);
             } else {
                 break;
             }

@@ -18,7 +18,7 @@ use crate::planted::{Planted, is_planted};
 use crate::swap::{begin_term, swap};
 use crate::{Bucket, ChangeAuthor, Head, ObjectId, Owner, TierError, Version, keys};
 
-pub use expiry::Retention;
+pub use expiry::{FutureTimes, Retention};
 pub use objects::UploadedObject;
 
 /// The number of entries in a new page, which makes it 16 KiB.

@@ -123,6 +123,7 @@ impl Leader {
             ..
         } = *writer.draft();
         let retention = Retention {
+            future: None,
             before: self.rng.bool().then(|| time_of(log_start.0 + 4)),
             excess_bytes: self.rng.u64(..800),
         };

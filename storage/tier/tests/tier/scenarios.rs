@@ -138,6 +138,7 @@ fn retention_selects_whole_objects_inside_pages() {
         block_on(writer.expired_below(
             &bucket,
             Retention {
+                future: None,
                 before,
                 excess_bytes,
             },

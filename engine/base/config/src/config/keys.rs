@@ -475,6 +475,9 @@ settings! {
     log_flush_bytes: ByteSize = "log.flush.interval.bytes", "256KiB", Live;
     /// Interval at which each shard checks for segments to delete under the retention settings.
     log_retention_check: Period = "log.retention.check.interval.ms", "5m", Live;
+    /// Time for which deletion by age keeps to the earlier clock after a step of the wall clock or a
+    /// disagreement between brokers. With 0, it follows a step at once.
+    clock_step_hold: Period = "clock.step.hold.ms", "1h", Live;
     /// Interval at which all stored records are read and validated, so that damage is repaired while
     /// other copies exist. With -1, only `millctl cluster verify` does so.
     log_scrub_interval: Unlimited<Period> = "log.scrub.interval.ms", "7d", Live;

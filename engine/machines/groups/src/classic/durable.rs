@@ -97,7 +97,7 @@ impl ClassicGroup {
 
     /// Writes the group's current state to the log.
     pub(super) fn write(&mut self, context: &mut GroupContext<'_>) {
-        let value = self.value(context.now);
+        let value = self.value(context.wall);
         self.written = Some(value.clone());
         context.records.push(GroupRecord::ClassicGroup {
             group: self.name.clone(),

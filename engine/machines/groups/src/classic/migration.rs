@@ -36,7 +36,7 @@ impl ClassicGroup {
         exported: ExportedClassicGroup,
         context: &mut GroupContext<'_>,
     ) -> Self {
-        let mut group = Self::new(name, context.now);
+        let mut group = Self::new(name, context.wall);
         group.state = State::Stable;
         group.generation = exported.generation;
         group.protocol_type = Some(CONSUMER_PROTOCOL_TYPE.to_owned());

@@ -129,7 +129,7 @@ impl ClassicGroup {
             State::Completing => self.fail_pending_syncs(context),
             _ => self.fail_held_heartbeats(context),
         }
-        self.transition_to(State::Preparing(Preparing::Rejoin), context.now);
+        self.transition_to(State::Preparing(Preparing::Rejoin), context.wall);
         let due = after(context.now, self.rebalance_timeout_ms());
         self.deadlines.set(Timer::Joins, due);
         self.complete_if_all_joined(context);
@@ -164,7 +164,7 @@ impl ClassicGroup {
             self.begin_generation(context);
         } else {
             // Only absent static members remain, and none of them can lead.
-            self.transition_to(State::Preparing(Preparing::Rejoin), context.now);
+            self.transition_to(State::Preparing(Preparing::Rejoin), context.wall);
             let wait_ms = self.rebalance_timeout_ms().max(MIN_WAIT_FOR_ABSENT_MS);
             self.deadlines
                 .set(Timer::Joins, after(context.now, wait_ms));
@@ -172,7 +172,7 @@ impl ClassicGroup {
     }
 
     fn become_empty(&mut self, context: &mut GroupContext<'_>) {
-        self.transition_to(State::Empty, context.now);
+        self.transition_to(State::Empty, context.wall);
         self.protocol = None;
         self.leader = None;
         if self.generation == 0 && self.written.is_none() {
@@ -187,7 +187,7 @@ impl ClassicGroup {
     fn begin_generation(&mut self, context: &mut GroupContext<'_>) {
         self.generation = next_generation(self.generation);
         self.protocol = self.choose_protocol();
-        self.transition_to(State::Completing, context.now);
+        self.transition_to(State::Completing, context.wall);
         self.pending_joins = 0;
         self.unsynced = self.members.keys().cloned().collect();
         let due = after(context.now, self.rebalance_timeout_ms());

@@ -87,7 +87,7 @@ impl ClassicGroup {
         if !self.can_be_written(context) {
             return self.reject_assignment(context);
         }
-        self.transition_to(State::Stable, context.now);
+        self.transition_to(State::Stable, context.wall);
         self.write(context);
         let waiting: Vec<(String, Ticket)> = self
             .members

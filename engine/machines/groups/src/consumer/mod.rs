@@ -61,8 +61,10 @@ pub const LEAVE_STATIC_EPOCH: i32 = -2;
 /// The context in which a request is handled.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestContext<'a> {
-    /// The current time.
+    /// The monotonic time, for deadlines.
     pub now: Timestamp,
+    /// The wall-clock time, for stored times.
+    pub wall: Timestamp,
     /// The topic metadata.
     pub topics: &'a TopicsImage,
     /// The broker's settings.

@@ -125,7 +125,7 @@ impl ConsumerGroup {
                 value: Some(RegexValue {
                     topics,
                     version: 0,
-                    timestamp: context.now,
+                    timestamp: context.wall,
                 }),
             };
             self.write(records, record);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, Timestamp};
+use millrace_model::{ErrorCode, LeaderEpoch, Now, Offset};
 
 use super::Coordinator;
 use crate::consumer::JOIN_EPOCH;
@@ -76,7 +76,7 @@ impl Coordinator {
     /// Handles a request that names a share group or applies only to share groups.
     pub(super) fn share_request(
         &mut self,
-        now: Timestamp,
+        now: Now,
         name: &str,
         ticket: Ticket,
         client: Client,
@@ -119,7 +119,7 @@ impl Coordinator {
     /// Notifies all share groups of new topic metadata, in which the named topics have changed.
     pub(super) fn share_topics_changed(
         &mut self,
-        now: Timestamp,
+        now: Now,
         changed: &[&String],
         effects: &mut Vec<Effect>,
     ) {
@@ -133,7 +133,7 @@ impl Coordinator {
 
     pub(super) fn share_step_all(
         &mut self,
-        now: Timestamp,
+        now: Now,
         effects: &mut Vec<Effect>,
         step: impl Fn(&mut ShareGroup, &mut ShareContext<'_>),
     ) {
@@ -146,7 +146,7 @@ impl Coordinator {
     /// Runs `step` on a share group, if it exists, then emits its records and responses.
     pub(super) fn share_step(
         &mut self,
-        now: Timestamp,
+        now: Now,
         name: &str,
         effects: &mut Vec<Effect>,
         step: impl FnOnce(&mut ShareGroup, &mut ShareContext<'_>),
@@ -155,7 +155,8 @@ impl Coordinator {
             return;
         };
         let mut context = ShareContext {
-            now,
+            now: now.monotonic,
+            wall: now.wall,
             settings: &self
                 .group_settings
                 .get(name)

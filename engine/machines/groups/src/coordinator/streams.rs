@@ -1,6 +1,6 @@
 //! Routes the requests of Streams groups, and converts empty classic groups.
 
-use millrace_model::{ErrorCode, Timestamp};
+use millrace_model::{ErrorCode, Now};
 
 use super::Coordinator;
 use crate::consumer::JOIN_EPOCH;
@@ -12,7 +12,7 @@ use crate::{Client, Effect, Failure, Response, Ticket};
 impl Coordinator {
     pub(super) fn streams_heartbeat(
         &mut self,
-        now: Timestamp,
+        now: Now,
         ticket: Ticket,
         client: Client,
         request: StreamsHeartbeat,

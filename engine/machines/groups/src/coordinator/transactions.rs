@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use millrace_model::coordinator::LogBatch;
-use millrace_model::{ProducerEpoch, ProducerId, Timestamp, TransactionFlow, TransactionMarker};
+use millrace_model::{
+    Now, ProducerEpoch, ProducerId, Timestamp, TransactionFlow, TransactionMarker,
+};
 
 use super::Coordinator;
 use crate::pending::{PendingEffect, Producer};
@@ -45,7 +47,7 @@ impl Coordinator {
 
     pub(super) fn commit_in_transaction(
         &mut self,
-        now: Timestamp,
+        now: Now,
         ticket: Ticket,
         request: TransactionalCommit,
         effects: &mut Vec<Effect>,

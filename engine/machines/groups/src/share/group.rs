@@ -20,7 +20,10 @@ const ASSIGNOR: &str = "simple";
 /// A group's inputs and outputs for one step. The records may be split into several writes, so
 /// every prefix of them must leave a valid state.
 pub(crate) struct ShareContext<'a> {
+    /// The monotonic time, for deadlines.
     pub(crate) now: Timestamp,
+    /// The wall-clock time, for stored times.
+    pub(crate) wall: Timestamp,
     pub(crate) settings: &'a ShareSettings,
     pub(crate) topics: &'a TopicsImage,
     pub(crate) placement: &'a Placement,

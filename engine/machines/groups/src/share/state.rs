@@ -46,7 +46,7 @@ impl ShareGroup {
             ShareOperation::Restore(logs) => {
                 return Ok(Some(Response::ShareChanges(self.restore(context, logs))));
             }
-            ShareOperation::AwaitStartOffsets => self.recently_subscribed(context.now),
+            ShareOperation::AwaitStartOffsets => self.recently_subscribed(context.wall),
             ShareOperation::Reset(starts) => self.reset(context, &starts)?,
             ShareOperation::DeleteTopics(topics) => {
                 let topics = BTreeSet::from_iter(topics);
@@ -192,9 +192,9 @@ impl ShareGroup {
             };
             let start = match context.settings.auto_offset_reset {
                 _ if self.has_state(log) => continue,
-                OffsetReset::Latest if partition < existing => StartOffset::EndAt(context.now),
+                OffsetReset::Latest if partition < existing => StartOffset::EndAt(context.wall),
                 OffsetReset::ByDuration(ms) if partition < existing => {
-                    StartOffset::Timestamp(Timestamp(context.now.0.saturating_sub(ms).max(0)))
+                    StartOffset::Timestamp(Timestamp(context.wall.0.saturating_sub(ms).max(0)))
                 }
                 _ => StartOffset::Earliest,
             };

@@ -1,7 +1,7 @@
 //! Completes decided transactions: writes markers to all their partitions, after which the next
 //! transaction may begin.
 
-use millrace_model::{ErrorCode, Timestamp};
+use millrace_model::{ErrorCode, Now};
 
 use super::Coordinator;
 use super::requests::HoldState;
@@ -9,7 +9,7 @@ use crate::{Effect, MarkerId, Partitions};
 
 impl Coordinator {
     /// Queues markers for a transaction whose outcome is decided and durable.
-    pub(super) fn queue_markers(&mut self, now: Timestamp, id: &str, effects: &mut Vec<Effect>) {
+    pub(super) fn queue_markers(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
         let Some(transaction) = self.transactions.get(id) else {
             return;
         };
@@ -22,7 +22,7 @@ impl Coordinator {
     /// Handles a leader's response to a marker.
     pub(super) fn handle_marker_response(
         &mut self,
-        now: Timestamp,
+        now: Now,
         marker: MarkerId,
         codes: &[ErrorCode],
         effects: &mut Vec<Effect>,
@@ -45,14 +45,14 @@ impl Coordinator {
                 });
             }
             _ if transaction.is_abandoned => {}
-            _ => self.markers.retry(now, (id, result.rejected)),
+            _ => self.markers.retry(now.monotonic, (id, result.rejected)),
         }
     }
 
     /// Records that these partitions have their marker or need none.
     pub(super) fn complete_partitions(
         &mut self,
-        now: Timestamp,
+        now: Now,
         id: &str,
         partitions: &Partitions,
         effects: &mut Vec<Effect>,
@@ -69,9 +69,9 @@ impl Coordinator {
     }
 
     /// Completes the transaction and serves the requests that waited for it.
-    fn complete(&mut self, now: Timestamp, id: &str, effects: &mut Vec<Effect>) {
+    fn complete(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
         if let Some(transaction) = self.transactions.get_mut(id) {
-            transaction.complete(now);
+            transaction.complete(now.wall);
         }
         self.write(id, effects);
         for (ticket, request) in self.held.release(id) {

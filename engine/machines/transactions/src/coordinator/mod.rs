@@ -11,7 +11,7 @@ mod timeouts;
 use std::collections::BTreeMap;
 
 use millrace_model::coordinator::{Record, RecordError, Ticket, WriteId, code_of_failed_write};
-use millrace_model::{ErrorCode, LeaderEpoch, Timestamp};
+use millrace_model::{ErrorCode, LeaderEpoch, Now, Timestamp};
 
 use crate::held::HeldRequests;
 use crate::markers::Markers;
@@ -112,13 +112,21 @@ impl Coordinator {
     ///
     /// # Panics
     /// If called twice.
-    pub fn loaded(&mut self, now: Timestamp, leaders: &dyn Leaders, effects: &mut Vec<Effect>) {
+    pub fn loaded(
+        &mut self,
+        now: impl Into<Now>,
+        leaders: &dyn Leaders,
+        effects: &mut Vec<Effect>,
+    ) {
+        let now = now.into();
         assert_eq!(self.phase, Phase::Replaying, "the log is loaded once");
         self.phase = Phase::Serving;
         self.ids.mark_refill_needed();
-        let timeouts = self.transactions.values();
-        for timeout_at in timeouts.filter_map(Transaction::timeout_at) {
-            self.timers.register_timeout(timeout_at);
+        for transaction in self.transactions.values_mut() {
+            transaction.inherit(now);
+            if let Some(timeout_at) = transaction.timeout_at(now) {
+                self.timers.register_timeout(timeout_at);
+            }
         }
         let ending = self.transactions.iter();
         let ending = ending.filter(|(_, transaction)| transaction.state().is_ending());
@@ -138,11 +146,12 @@ impl Coordinator {
     /// create a new coordinator.
     pub fn handle(
         &mut self,
-        now: Timestamp,
+        now: impl Into<Now>,
         leaders: &dyn Leaders,
         input: Input,
         effects: &mut Vec<Effect>,
     ) {
+        let now = now.into();
         assert_eq!(
             self.phase,
             Phase::Serving,
@@ -211,7 +220,7 @@ impl Coordinator {
     /// Handles a durable write of this id.
     fn handle_durable_write(
         &mut self,
-        now: Timestamp,
+        now: Now,
         id: &str,
         write: WriteId,
         effects: &mut Vec<Effect>,
@@ -226,12 +235,12 @@ impl Coordinator {
         }
     }
 
-    fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        while let Some(ticket) = self.held.pop_due(now) {
+    fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        while let Some(ticket) = self.held.pop_due(now.monotonic) {
             self.fail(None, ticket, ErrorCode::ConcurrentTransactions, effects);
         }
-        self.markers.tick(now);
-        let (timeouts, expiry) = self.timers.tick(now);
+        self.markers.tick(now.monotonic);
+        let (timeouts, expiry) = self.timers.tick(now.monotonic);
         if timeouts {
             self.abort_timed_out(now, effects);
         }
@@ -241,7 +250,7 @@ impl Coordinator {
     }
 
     /// Sends the markers that are ready, and requests producer ids and a tick as needed.
-    fn finish(&mut self, now: Timestamp, leaders: &dyn Leaders, effects: &mut Vec<Effect>) {
+    fn finish(&mut self, now: Now, leaders: &dyn Leaders, effects: &mut Vec<Effect>) {
         let deleted = self
             .markers
             .send(self.epoch, leaders, &self.transactions, effects);
@@ -252,7 +261,7 @@ impl Coordinator {
         let others = [self.markers.next_due(), self.held.next_due()];
         let has_ids = !self.transactions.is_empty();
         self.timers
-            .request_tick(now, has_ids, &self.settings, others, effects);
+            .request_tick(now.monotonic, has_ids, &self.settings, others, effects);
     }
 
     /// Responds once the id's state is durable.

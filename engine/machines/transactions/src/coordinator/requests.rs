@@ -1,7 +1,7 @@
 //! Handles requests for a transactional id.
 
 use millrace_model::coordinator::{Ticket, code_of_failed_write};
-use millrace_model::{ErrorCode, Timestamp};
+use millrace_model::{ErrorCode, Now, Timestamp};
 
 use super::Coordinator;
 use crate::record::max_bytes;
@@ -24,7 +24,7 @@ pub(super) enum HoldState {
 impl Coordinator {
     pub(super) fn serve(
         &mut self,
-        now: Timestamp,
+        now: Now,
         ticket: Ticket,
         request: Request,
         hold_state: HoldState,
@@ -39,7 +39,7 @@ impl Coordinator {
             Request::Verify(verify) => self.verify(ticket, &verify, effects),
             Request::End(end) => self.end(now, ticket, &end, effects),
             Request::List(filter) => {
-                let response = Response::Listed(self.list(now, &filter));
+                let response = Response::Listed(self.list(now.wall, &filter));
                 self.responses.respond_after_all(ticket, response, effects);
             }
             Request::Describe { transactional_id } => {
@@ -64,14 +64,14 @@ impl Coordinator {
         self.settings.hold_max_ms > 0 && ending.is_some_and(may_wait)
     }
 
-    fn hold(&mut self, now: Timestamp, ticket: Ticket, request: Request) {
-        let until = after(now, self.settings.hold_max_ms.into());
+    fn hold(&mut self, now: Now, ticket: Ticket, request: Request) {
+        let until = after(now.monotonic, self.settings.hold_max_ms.into());
         self.held.hold(ticket, until, request);
     }
 
     fn init(
         &mut self,
-        now: Timestamp,
+        now: Now,
         ticket: Ticket,
         init: InitProducer,
         hold_state: HoldState,
@@ -90,7 +90,9 @@ impl Coordinator {
         let timeout_ms = u32::try_from(init.timeout_ms).expect("the value was validated");
         let flow = self.settings.version.flow();
         let initialized = match self.transactions.get_mut(&id) {
-            Some(transaction) => transaction.init(now, claimed, timeout_ms, flow, &mut self.ids),
+            Some(transaction) => {
+                transaction.init(now.wall, claimed, timeout_ms, flow, &mut self.ids)
+            }
             None => self.create(now, &id, timeout_ms, effects),
         };
         match initialized {
@@ -116,15 +118,19 @@ impl Coordinator {
 
     fn create(
         &mut self,
-        now: Timestamp,
+        now: Now,
         id: &str,
         timeout_ms: u32,
         effects: &mut Vec<Effect>,
     ) -> Result<InitResult, ErrorCode> {
         let max = usize::try_from(self.settings.max_ids).unwrap_or(usize::MAX);
         if self.transactions.len() >= max {
-            if self.next_limit_report.is_none_or(|next| next <= now) {
-                self.next_limit_report = Some(after(now, LIMIT_REPORT_INTERVAL_MS.into()));
+            if self
+                .next_limit_report
+                .is_none_or(|next| next <= now.monotonic)
+            {
+                self.next_limit_report =
+                    Some(after(now.monotonic, LIMIT_REPORT_INTERVAL_MS.into()));
                 let transactional_id = id.to_owned();
                 effects.push(Effect::IdLimitReached { transactional_id });
             }
@@ -132,18 +138,12 @@ impl Coordinator {
         }
         let producer_id = self.ids.take();
         let producer = Producer::first(producer_id.ok_or(ErrorCode::CoordinatorLoadInProgress)?);
-        let transaction = Transaction::new(now, producer, timeout_ms);
+        let transaction = Transaction::new(now.wall, producer, timeout_ms);
         self.transactions.insert(id.to_owned(), transaction);
         Ok(InitResult::Granted(producer))
     }
 
-    fn add(
-        &mut self,
-        now: Timestamp,
-        ticket: Ticket,
-        add: &AddPartitions,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn add(&mut self, now: Now, ticket: Ticket, add: &AddPartitions, effects: &mut Vec<Effect>) {
         let id = &add.transactional_id;
         match self.add_partitions(now, id, add) {
             Ok(is_changed) => {
@@ -159,7 +159,7 @@ impl Coordinator {
     /// Adds the partitions and returns whether the state changed and must be written.
     fn add_partitions(
         &mut self,
-        now: Timestamp,
+        now: Now,
         id: &str,
         add: &AddPartitions,
     ) -> Result<bool, ErrorCode> {
@@ -172,7 +172,7 @@ impl Coordinator {
             return Err(code_of_failed_write(ErrorCode::MessageTooLarge));
         }
         let is_changed = transaction.add_partitions(now, &add.partitions);
-        if let Some(timeout_at) = transaction.timeout_at() {
+        if let Some(timeout_at) = transaction.timeout_at(now) {
             self.timers.register_timeout(timeout_at);
         }
         Ok(is_changed)
@@ -192,18 +192,12 @@ impl Coordinator {
         }
     }
 
-    fn end(
-        &mut self,
-        now: Timestamp,
-        ticket: Ticket,
-        end: &EndTransaction,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn end(&mut self, now: Now, ticket: Ticket, end: &EndTransaction, effects: &mut Vec<Effect>) {
         let id = &end.transactional_id;
         let Some(transaction) = self.transactions.get_mut(id) else {
             return self.fail(None, ticket, ErrorCode::InvalidProducerIdMapping, effects);
         };
-        let ended = transaction.end(now, end.producer, end.outcome, end.flow, &mut self.ids);
+        let ended = transaction.end(now.wall, end.producer, end.outcome, end.flow, &mut self.ids);
         let response = Response::Ended(transaction.successor());
         match ended {
             Ok(EndResult::Decided | EndResult::Repeated) => {

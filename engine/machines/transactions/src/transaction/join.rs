@@ -1,8 +1,8 @@
 //! Adds partitions to a transaction, and verifies for leaders that they were added.
 
-use millrace_model::{ErrorCode, Timestamp};
+use millrace_model::{ErrorCode, Now};
 
-use super::Transaction;
+use super::{Timer, Transaction};
 use crate::planted::{Planted, is_planted};
 use crate::{Partitions, Producer, TransactionState};
 
@@ -21,13 +21,14 @@ impl Transaction {
 
     /// Adds partitions, after [`Transaction::check_add_partitions`]. Returns false if all were already
     /// present, so that nothing must be written.
-    pub(crate) fn add_partitions(&mut self, now: Timestamp, partitions: &Partitions) -> bool {
+    pub(crate) fn add_partitions(&mut self, now: Now, partitions: &Partitions) -> bool {
         if partitions.is_empty() {
             return false;
         }
         if self.state != TransactionState::Ongoing {
             self.state = TransactionState::Ongoing;
-            self.started_at = now;
+            self.started_at = now.wall;
+            self.timer = Timer::Started(now.monotonic);
             self.last = None;
         }
         let mut is_changed = false;
@@ -38,7 +39,7 @@ impl Transaction {
             is_changed |= self.partitions.insert(topic, partition);
         }
         if is_changed {
-            self.updated_at = now;
+            self.updated_at = now.wall;
         }
         is_changed
     }

@@ -28,7 +28,7 @@ mod init;
 mod join;
 
 use millrace_model::coordinator::WriteId;
-use millrace_model::{ErrorCode, ProducerId, Timestamp};
+use millrace_model::{ErrorCode, Now, ProducerId, Timestamp};
 
 pub(crate) use end::EndResult;
 pub(crate) use init::InitResult;
@@ -52,10 +52,21 @@ pub(crate) struct Transaction {
     partitions: Partitions,
     started_at: Timestamp,
     updated_at: Timestamp,
+    /// Valid while the transaction is Ongoing.
+    timer: Timer,
     /// The id's latest write, if it is not durable yet.
     pub(crate) write: Option<WriteId>,
     /// Whether marker sending has stopped because a leader knows a newer producer or coordinator.
     pub(crate) is_abandoned: bool,
+}
+
+/// The monotonic time from which a transaction's timeout counts.
+#[derive(Clone, Copy, Debug)]
+enum Timer {
+    /// The transaction began at this time.
+    Started(Timestamp),
+    /// It was loaded at this time, so only its stored start time tells whether it is older.
+    Inherited(Timestamp),
 }
 
 impl Transaction {
@@ -71,6 +82,7 @@ impl Transaction {
             partitions: Partitions::EMPTY,
             started_at: Timestamp::NONE,
             updated_at: now,
+            timer: Timer::Inherited(Timestamp::NONE),
             write: None,
             is_abandoned: false,
         }
@@ -92,6 +104,7 @@ impl Transaction {
             partitions: value.partitions,
             started_at: value.started,
             updated_at: value.updated,
+            timer: Timer::Inherited(Timestamp::NONE),
             write: None,
             is_abandoned: false,
         }
@@ -160,9 +173,33 @@ impl Transaction {
         }
     }
 
-    /// Returns when the transaction times out, or `None` unless it is Ongoing.
-    pub(crate) fn timeout_at(&self) -> Option<Timestamp> {
-        let at = self.started_at.0.saturating_add(self.timeout_ms.into());
+    /// Starts the timer of a transaction that was loaded from the log.
+    pub(crate) const fn inherit(&mut self, now: Now) {
+        self.timer = Timer::Inherited(now.monotonic);
+    }
+
+    /// Returns the monotonic time from which the transaction may have timed out, or `None` unless it
+    /// is Ongoing.
+    pub(crate) fn timeout_at(&self, now: Now) -> Option<Timestamp> {
+        self.deadline(now.monotonic, now.wall)
+    }
+
+    /// Returns whether the transaction is older than its timeout, even if the wall clock is wrong.
+    pub(crate) fn has_timed_out(&self, now: Now) -> bool {
+        let deadline = self.deadline(now.monotonic, now.expiry);
+        deadline.is_some_and(|at| at <= now.monotonic)
+    }
+
+    /// Returns the monotonic deadline, if the stored start time is compared with `clock`.
+    fn deadline(&self, monotonic: Timestamp, clock: Timestamp) -> Option<Timestamp> {
+        let since = match self.timer {
+            Timer::Started(at) => at.0,
+            Timer::Inherited(at) => {
+                let age_ms = clock.0.saturating_sub(self.started_at.0);
+                at.0.min(monotonic.0.saturating_sub(age_ms))
+            }
+        };
+        let at = since.saturating_add(self.timeout_ms.into());
         (self.state == TransactionState::Ongoing).then_some(Timestamp(at))
     }
 

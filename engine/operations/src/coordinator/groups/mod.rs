@@ -26,7 +26,7 @@ use millrace_groups::{
 };
 use millrace_model::coordinator::{LogBatch, RecordError, Ticket};
 use millrace_model::{
-    BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, Offset, PartitionId, Timestamp,
+    BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, Now, Offset, PartitionId,
     TransactionFlow, TransactionMarker,
 };
 use millrace_replication::Rejection;
@@ -117,7 +117,7 @@ impl Machine for GroupMachine {
         self.0.replayed_to(epoch, end);
     }
 
-    fn loaded(&mut self, shard: &Rc<Shard>, now: Timestamp, effects: &mut Vec<GroupEffect>) {
+    fn loaded(&mut self, shard: &Rc<Shard>, now: Now, effects: &mut Vec<GroupEffect>) {
         let image = images(shard).image(shard);
         // The settings may have changed during the load.
         let overrides = group_overrides(&shard.metadata().cluster());
@@ -130,7 +130,7 @@ impl Machine for GroupMachine {
     fn handle(
         &mut self,
         shard: &Rc<Shard>,
-        now: Timestamp,
+        now: Now,
         input: Input,
         effects: &mut Vec<GroupEffect>,
     ) {

@@ -25,7 +25,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::coordinator::{LogBatch, RecordError};
-use millrace_model::{ErrorCode, LeaderEpoch, LogId, TRANSACTION_STATE_TOPIC, Timestamp};
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, Now, TRANSACTION_STATE_TOPIC};
 use millrace_replication::cluster::{Changed, Cluster, NamedKind, NamedOwner, TRANSACTIONS};
 use millrace_runtime::sleep;
 use millrace_shard::metrics::Counter;
@@ -110,7 +110,7 @@ impl Machine for TransactionMachine {
         }
     }
 
-    fn loaded(&mut self, shard: &Rc<Shard>, now: Timestamp, effects: &mut Vec<TransactionEffect>) {
+    fn loaded(&mut self, shard: &Rc<Shard>, now: Now, effects: &mut Vec<TransactionEffect>) {
         let cluster = shard.metadata().cluster();
         let leaders = |topic: &str, partition| leader(&cluster, topic, partition);
         self.0.configure(settings(shard));
@@ -120,7 +120,7 @@ impl Machine for TransactionMachine {
     fn handle(
         &mut self,
         shard: &Rc<Shard>,
-        now: Timestamp,
+        now: Now,
         input: Input,
         effects: &mut Vec<TransactionEffect>,
     ) {

@@ -236,7 +236,7 @@ async fn list_local(
         let request = Request::List(filter.clone());
         let listed = coordinator.call(|ticket| Input::Request { ticket, request });
         let current = coordinator.once_stalled(shard, |machine| {
-            let now = shard.coordinators::<TransactionMachine>().now();
+            let now = shard.clock().now().wall;
             Response::Listed(machine.0.list(now, &filter))
         });
         match or(listed, current).await {

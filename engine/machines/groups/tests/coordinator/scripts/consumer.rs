@@ -62,6 +62,7 @@ impl Scripted for Machine {
         let settings = self.settings.clone();
         let context = RequestContext {
             now: self.now,
+            wall: self.now,
             topics: &topics,
             settings: &settings,
         };
@@ -206,6 +207,7 @@ impl Machine {
         let (topics, settings) = (self.topics.clone(), self.settings.clone());
         let context = RequestContext {
             now: self.now,
+            wall: self.now,
             topics: &topics,
             settings: &settings,
         };

@@ -15,7 +15,7 @@ use millrace_storage::ReadError;
 use millrace_tier::{AbortedRange, Bucket, DataObject, ObjectBuilder, Writer};
 
 use super::claim::Term;
-use super::policy::{Backlog, IMMEDIATELY, UploadPolicy, before};
+use super::policy::{Backlog, IMMEDIATELY, UploadPolicy, before, waiting_since};
 use super::task::Uploader;
 use super::turn::log_failure;
 use crate::budget::Permit;
@@ -245,22 +245,22 @@ impl Uploader {
         partition: &Partition,
         range: Range<Offset>,
     ) -> Result<Option<Timestamp>, BacklogCause> {
-        let since = self.append_time(partition, range.start).await?;
+        let appended = self.append_time(partition, range.start).await?;
+        let since = waiting_since(appended, clock::timestamp());
         let bytes = partition.log().estimate_len(range);
         Ok(self
             .policy(partition)
             .due(Backlog { bytes, since }, self.last_upload))
     }
 
-    /// Returns when the batch at `offset` was appended, but no time in the future.
+    /// Returns when the batch at `offset` was appended.
     async fn append_time(
         &self,
         partition: &Partition,
         offset: Offset,
     ) -> Result<Timestamp, BacklogCause> {
-        let now = clock::timestamp();
         if let Some((_, time)) = self.progress.oldest.get().filter(|(at, _)| *at == offset) {
-            return Ok(time.min(now));
+            return Ok(time);
         }
         let _probe = self.shard.uploads().state().probes.reserve(1).await;
         let read = partition
@@ -271,7 +271,7 @@ impl Uploader {
             .map_err(|error| read_failure(partition, &error))?;
         let frames = runs.first().map_or(&[][..], |run| run.as_bytes());
         let frame = FrameHeader::parse(frames, partition.id().checksum_seed());
-        Ok(frame.map_err(log_failure)?.append_timestamp.min(now))
+        Ok(frame.map_err(log_failure)?.append_timestamp)
     }
 
     fn policy(&self, partition: &Partition) -> UploadPolicy {

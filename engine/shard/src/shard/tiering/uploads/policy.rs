@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use millrace_model::{TierState, Timestamp, TopicSettings};
-use millrace_tier::Retention;
+use millrace_model::{Now, TierState, Timestamp, TimestampType, TopicSettings};
+use millrace_tier::{FutureTimes, Retention};
 
 use super::disk::DiskLevel;
 use crate::partition::PartitionLog;
@@ -11,6 +11,9 @@ use crate::shard::tiering::stores::TierSettings;
 
 /// A deadline that has always passed.
 pub(super) const IMMEDIATELY: Timestamp = Timestamp(0);
+
+/// An append time that is at most this far ahead is due to the usual difference between brokers.
+const CLOCK_SKEW: Duration = Duration::from_secs(5);
 
 /// A filling disk uploads backlogs of this size without waiting for a full object.
 const EARLY_OBJECT_BYTES: u64 = 1 << 20;
@@ -74,7 +77,8 @@ impl UploadPolicy {
         now: Timestamp,
         bytes: impl FnOnce() -> u64,
     ) -> bool {
-        self.lag.is_some_and(|lag| after(appended, lag) <= now)
+        self.lag
+            .is_some_and(|lag| after(waiting_since(appended, now), lag) <= now)
             || self.lag_bytes.is_some_and(|lag| bytes() > lag)
     }
 
@@ -84,33 +88,48 @@ impl UploadPolicy {
     }
 }
 
-/// Returns the objects of `head` that `retention.*` expires, counting each record once.
-pub(super) fn retention(log: &PartitionLog, head: &TierState, now: Timestamp) -> Retention {
+/// Returns the objects of `head` that `retention.*` expires.
+pub(super) fn retention(log: &PartitionLog, head: &TierState, now: Now) -> Retention {
     let settings = log.settings();
     if !settings.cleanup_policy.deletes() {
         return Retention::default();
     }
+    Retention {
+        before: settings
+            .retention_ms
+            .map(|ms| before(now.expiry, Duration::from_millis(ms))),
+        excess_bytes: excess_bytes(log, head),
+        future: settings.retention_ms.map(|_| FutureTimes {
+            after: after(now.wall, CLOCK_SKEW),
+            is_log_append_time: settings.message_timestamp_type == TimestampType::LogAppendTime,
+        }),
+    }
+}
+
+/// Returns the size beyond `retention.bytes`, counting each record once.
+fn excess_bytes(log: &PartitionLog, head: &TierState) -> u64 {
     // The difference of the estimates is a lower bound, so that no object expires early.
     let ends = log.ends();
     let bytes_below = |end| log.estimate_len(ends.stored..end);
     let total = head.bytes + bytes_below(ends.accepted).saturating_sub(bytes_below(head.end));
-    Retention {
-        before: settings
-            .retention_ms
-            .map(|ms| before(now, Duration::from_millis(ms))),
-        excess_bytes: settings
-            .retention_bytes
-            .map_or(0, |keep| total.saturating_sub(keep)),
-    }
+    let keep = log.settings().retention_bytes;
+    keep.map_or(0, |keep| total.saturating_sub(keep))
+}
+
+/// Returns whether objects may have expired. A first object from the future says nothing about the
+/// later ones.
+pub(super) fn may_have_expired(log: &PartitionLog, now: Now) -> bool {
+    let is_future = log.tier().oldest > after(now.wall, CLOCK_SKEW);
+    expiry_due(log).is_some_and(|due| due == IMMEDIATELY || due < now.expiry || is_future)
 }
 
 /// Returns when the first object in the bucket expires.
-pub(super) fn expiry_due(log: &PartitionLog) -> Option<Timestamp> {
+fn expiry_due(log: &PartitionLog) -> Option<Timestamp> {
     let (head, settings) = (log.tier(), log.settings());
     if !head.has_records() || !settings.cleanup_policy.deletes() {
         return None;
     }
-    if retention(log, &head, IMMEDIATELY).excess_bytes >= head.oldest_bytes.max(1) {
+    if excess_bytes(log, &head) >= head.oldest_bytes.max(1) {
         return Some(IMMEDIATELY);
     }
     Some(after(
@@ -136,6 +155,23 @@ pub(super) fn idle_until(log: &PartitionLog) -> Option<Timestamp> {
     match has_backlog || is_suspended || head.trash_since.is_some() || is_outdated(log, &head) {
         true => Some(IMMEDIATELY),
         false => expiry_due(log),
+    }
+}
+
+/// Returns what the wall clock will show when the expiry time reaches `due`.
+pub(super) fn on_wall_clock(due: Timestamp, now: Now) -> Timestamp {
+    match due {
+        IMMEDIATELY => due,
+        _ => Timestamp(due.0.saturating_add(now.wall.0 - now.expiry.0)),
+    }
+}
+
+/// Returns the time from which a batch counts as waiting for its upload. A batch that was stamped by
+/// a clock that was ahead has an unknown age, and an early upload does no harm.
+pub(super) fn waiting_since(appended: Timestamp, now: Timestamp) -> Timestamp {
+    match appended > after(now, CLOCK_SKEW) {
+        true => IMMEDIATELY,
+        false => appended.min(now),
     }
 }
 

@@ -200,13 +200,15 @@ impl Uploader {
     /// Returns when the leader has work to do.
     async fn due(&mut self, partition: &Partition) -> Option<Timestamp> {
         let upload = self.upload_due(partition).await;
-        let (log, draft, now) = (partition.log(), self.draft(partition), clock::timestamp());
+        let (log, draft) = (partition.log(), self.draft(partition));
+        let clocks = self.shard.clock.now();
+        let now = clocks.wall;
         // A clock that is set back must not delay the next upload or commit.
         self.last_upload = self.last_upload.min(now);
         self.last_commit = self.last_commit.min(now);
         self.next_deletion = self.next_deletion.min(after(now, self.deletion_backoff()));
         if self.progress.checks_retention.take() {
-            self.has_expired_objects = policy::expiry_due(log).is_some_and(|due| due < now);
+            self.has_expired_objects = policy::may_have_expired(log, clocks);
         }
         // A hold outlasts a restart or a change of leader, and ends with a successful turn.
         let is_suspended = partition.tier().is_eviction_suspended() && log.settings().tiers();
@@ -225,11 +227,11 @@ impl Uploader {
             .is_some_and(|term| term.writer.is_dirty())
         {
             true => Some(self.commit_due(partition)),
-            false => draft
-                .trash_since
-                .map(|since| after(since, grace).max(self.next_deletion)),
+            false => draft.trash_since.map(|since| {
+                policy::on_wall_clock(after(since, grace), clocks).max(self.next_deletion)
+            }),
         };
-        let compaction = self.compaction_due(partition);
+        let compaction = self.compaction_due(partition, clocks);
         upload.into_iter().chain(head).chain(compaction).min()
     }
 

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use millrace_model::{LeaderEpoch, Offset, Timestamp};
+use millrace_model::{LeaderEpoch, Now, Offset, Timestamp};
 use millrace_tier::planted::{Planted, is_planted};
 use millrace_tier::{Bucket, TierError, Writer};
 
@@ -72,7 +72,7 @@ impl Uploader {
         close_gap(partition, &term.writer).await?;
         // Expiry, uploads and deletions fail independently, and none of them blocks the commit.
         let expired = match self.has_expired_objects {
-            true => expire(partition, bucket, &term.writer).await,
+            true => expire(partition, bucket, &term.writer, self.shard.clock.now()).await,
             false => Ok(()),
         };
         self.has_expired_objects = expired.is_err();
@@ -113,7 +113,7 @@ impl Uploader {
             return Ok(0);
         }
         let cutoff = before(
-            clock::timestamp(),
+            self.shard.clock.expiry(),
             self.shard.tiering().settings().trash_grace,
         );
         match term.writer.empty_trash(bucket, cutoff).await {
@@ -187,9 +187,10 @@ async fn expire(
     partition: &Rc<Partition>,
     bucket: &dyn Bucket,
     writer: &Writer,
+    now: Now,
 ) -> Result<(), BacklogCause> {
     let log = partition.log();
-    let retention = policy::retention(log, &writer.draft().state(), clock::timestamp());
+    let retention = policy::retention(log, &writer.draft().state(), now);
     let start = writer.expired_below(bucket, retention).await?;
     let reason = "beyond retention.ms or retention.bytes";
     raise_log_start(partition, start.min(log.retained_from()), reason).await

@@ -334,7 +334,12 @@ pub(in crate::shard::tiering) async fn has_diverged(
             (remote.next_offset(), remote.append_timestamp)
                 != (local.next_offset(), local.append_timestamp)
         }
-        // A head cannot list a later batch, but only the times of one broker are comparable.
-        None => partition.is_only_replica() && local.append_timestamp > head.committed_at,
+        // A head cannot list a later batch, but only the times of one broker are comparable, and
+        // only if its clock has not been set back.
+        None => {
+            partition.is_only_replica()
+                && local.append_timestamp > head.committed_at
+                && local.append_timestamp <= clock::timestamp()
+        }
     })
 }

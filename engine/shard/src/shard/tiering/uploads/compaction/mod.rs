@@ -15,12 +15,12 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use millrace_model::Timestamp;
+use millrace_model::{Now, Timestamp};
 use millrace_storage::TombstoneRules;
 use millrace_tier::{Bucket, TierError, Writer};
 
 use super::claim::Term;
-use super::policy::{IMMEDIATELY, after};
+use super::policy::{IMMEDIATELY, after, on_wall_clock};
 use super::task::Uploader;
 use crate::clock;
 use crate::metrics::Counter;
@@ -69,13 +69,13 @@ fn is_enabled(log: &PartitionLog) -> bool {
 
 impl Uploader {
     /// Returns when compaction needs a turn. A partition in the queue is woken when it is first.
-    pub(super) fn compaction_due(&self, partition: &Partition) -> Option<Timestamp> {
+    pub(super) fn compaction_due(&self, partition: &Partition, now: Now) -> Option<Timestamp> {
         let Some(term) = &self.term else {
-            return earliest(partition.log());
+            return earliest(partition.log()).map(|due| on_wall_clock(due, now));
         };
         match &term.compaction.ticket {
             Some(ticket) => ticket.is_first().then_some(IMMEDIATELY),
-            None => term.compaction.due(partition.log(), &term.writer),
+            None => term.compaction.due(partition.log(), &term.writer, now),
         }
     }
 
@@ -95,7 +95,7 @@ impl Uploader {
                 self.shard.tiering().copy_quota(bytes).await;
             }
             let rules = TombstoneRules {
-                now: clock::timestamp(),
+                now: self.shard.clock.now(),
                 delete_retention_ms: partition.log().settings().delete_retention_ms,
                 retain_from: partition.log().tombstones_retained_from(),
             };
@@ -117,10 +117,12 @@ impl Uploader {
         state: &'a mut Compaction,
         writer: &Writer,
     ) -> Option<&'a mut Pass> {
-        let (log, now) = (partition.log(), clock::timestamp());
+        let (log, now) = (partition.log(), self.shard.clock.now());
         let is_needed = match &state.pass {
             Some(pass) => is_enabled(log) && pass.continues(writer.draft()),
-            None => state.due(log, writer).is_some_and(|due| due <= now),
+            None => state
+                .due(log, writer, now)
+                .is_some_and(|due| due <= now.wall),
         };
         if !is_needed || partition.leading_epoch() != self.epoch {
             (state.pass, state.ticket) = (None, None);
@@ -132,7 +134,7 @@ impl Uploader {
                 .get_or_insert_with(|| Ticket::new(self))
                 .is_first()
         {
-            let end = plan::eligible_end(writer.draft(), &log.settings(), now);
+            let end = plan::eligible_end(writer.draft(), &log.settings(), now.expiry);
             let limits = PassLimits {
                 key_memory: key_memory(&self.shard),
                 object_bytes: self.shard.tiering().settings().object_bytes,
@@ -195,9 +197,11 @@ impl Uploader {
 }
 
 impl Compaction {
-    fn due(&self, log: &PartitionLog, writer: &Writer) -> Option<Timestamp> {
+    fn due(&self, log: &PartitionLog, writer: &Writer, now: Now) -> Option<Timestamp> {
         let due = is_enabled(log).then(|| plan::due(writer.draft(), &log.settings()))??;
-        Some(due.max(self.not_before))
+        // The backoff cannot end later than this, unless the clock was set back.
+        let not_before = Some(self.not_before).filter(|at| *at <= after(now.wall, FAILURE_BACKOFF));
+        Some(on_wall_clock(due, now).max(not_before.unwrap_or(IMMEDIATELY)))
     }
 }
 

@@ -58,7 +58,11 @@ fn dirty_entries(
     dirty.map(move |entry| {
         eligible = eligible
             .max(active_until(remaining, entry.first_appended, settings))
-            .max(plus(entry.newest_timestamp, settings.min_compaction_lag_ms));
+            .max(match settings.min_compaction_lag_ms {
+                // A timestamp in the future blocks nothing unless a lag is set.
+                0 => IMMEDIATELY,
+                lag_ms => plus(entry.newest_timestamp, lag_ms),
+            });
         remaining -= entry.bytes;
         (*entry, eligible)
     })

@@ -205,7 +205,7 @@ impl World {
             .pass
             .get_or_insert_with(|| Pass::start(&self.writer, end, limits));
         let rules = TombstoneRules {
-            now: self.now,
+            now: self.now.into(),
             delete_retention_ms: DELETE_RETENTION_MS,
             retain_from: Offset(u64::MAX),
         };
@@ -401,7 +401,7 @@ fn a_pass_is_due_by_ratio_or_lag_and_spares_the_tail() {
         };
         assert_eq!(delay(&head, &settings), Some(500));
         settings.segment_bytes = 200;
-        assert_eq!(delay(&head, &settings), Some(0));
+        assert_eq!(plan::due(&head, &settings), Some(Timestamp(0)));
         assert_eq!(
             plan::eligible_end(&head, &settings, APPENDED),
             head.entries[5].end

@@ -1,16 +1,26 @@
-//! The wall clock used for log timestamps, including the offset by which `millrace dev` has
-//! advanced it.
+//! A broker's clocks, including the offset by which `millrace dev` has advanced them.
 //!
-//! This clock drives retention, compaction, session timeouts, offset expiry and transactions.
-//! Connection and cluster liveness use `millrace_runtime::now`, which cannot be advanced.
+//! | clock | read with | used for |
+//! | --- | --- | --- |
+//! | wall | [`timestamp`] | times that are stored, shown, or compared with a client's |
+//! | monotonic | [`ShardClock::now`] | timeouts of members and transactions |
+//! | expiry | [`ShardClock::expiry`] | every deletion by age |
+//!
+//! Connections and cluster liveness use `millrace_runtime::now`, which cannot be advanced.
 //!
 //! **Invariant:** only a `millrace dev` process advances the clock, because all brokers in a
 //! process share it.
+
+mod expiry;
+mod shard_clock;
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use millrace_model::Timestamp;
+
+pub use expiry::{ClockReport, ExpiryClock};
+pub use shard_clock::{BrokerClock, ShardClock};
 
 /// Milliseconds by which this clock is ahead of the system clock.
 static AHEAD_MS: AtomicI64 = AtomicI64::new(0);
@@ -22,8 +32,13 @@ const NOT_FROZEN: i64 = i64::MIN;
 
 /// Returns the current time. A system time before 1970 is reported as 1970.
 pub fn timestamp() -> Timestamp {
+    adjust(i64::try_from(millrace_runtime::wall().as_millis()).unwrap_or(i64::MAX))
+}
+
+/// Applies the changes of `millrace dev` to a system time.
+fn adjust(system_ms: i64) -> Timestamp {
     let system = match FROZEN_AT_MS.load(Ordering::Relaxed) {
-        NOT_FROZEN => i64::try_from(millrace_runtime::wall().as_millis()).unwrap_or(i64::MAX),
+        NOT_FROZEN => system_ms,
         frozen_at => frozen_at,
     };
     Timestamp(system.saturating_add(AHEAD_MS.load(Ordering::Relaxed)))
