@@ -272,6 +272,19 @@ impl SimulatedBroker {
         })
     }
 
+    /// Spawns a task in the broker's process that returns what health reports about its clock.
+    #[must_use]
+    pub fn clock_problems(&self, world: &World, process: ProcessId) -> Outcome<Vec<String>> {
+        let inbox = self.inboxes[0].clone();
+        world.start(process, ShardId(0), async move {
+            let (reply, response) = mesh::reply();
+            let query = |shard: &Rc<Shard>| reply.send(shard.clock().with(|it| it.problems()));
+            // An exited shard does not reply.
+            let _ = inbox.send_async(Message::Work(Box::new(query))).await;
+            response.await.unwrap_or_default()
+        })
+    }
+
     /// Spawns a task in the broker's process that shuts it down cleanly. The task stores the final
     /// broker epoch in `done`.
     pub fn stop(

@@ -10,6 +10,7 @@ use millrace_model::BrokerId;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
 
 use super::client::Client;
+use super::clocks::ClockSteps;
 use super::cluster;
 use super::committer::Committer;
 use super::consumer::{Consumer, Position};
@@ -222,6 +223,11 @@ impl History {
         if is_tiered {
             settings = tiering::broker_settings(&settings);
         }
+        let clock_steps = ClockSteps::for_seed(seed)
+            .filter(|_| !damages_disk && !matches!(load, Load::Stalls | Load::Queues));
+        if clock_steps.is_some() {
+            settings += ClockSteps::SETTINGS;
+        }
         let (voters, machines) = match load {
             Load::Records | Load::Transactions | Load::Tiering | Load::Stalls | Load::Damage => {
                 (3, 3)
@@ -277,7 +283,13 @@ impl History {
             .quorum_requests
             .record_initial_voters(voters as usize);
         let clients = Rc::new(Cell::new(FIRST_CLIENT_ID));
-        let nemesis = Nemesis::new(&machines, random.u64(..), &context.faults, &clients);
+        let nemesis = Nemesis::new(
+            &machines,
+            random.u64(..),
+            &context.faults,
+            &clients,
+            clock_steps,
+        );
         let history = Self {
             load,
             damages_disk,

@@ -257,6 +257,13 @@ impl Machine {
         Some(broker.as_ref()?.needs_restart(world, self.process))
     }
 
+    /// Asks the running broker what it reports about its clock.
+    pub(super) fn clock_problems(&self, world: &World) -> Outcome<Vec<String>> {
+        let broker = self.broker.borrow();
+        let broker = broker.as_ref().expect("the broker runs");
+        broker.clock_problems(world, self.process)
+    }
+
     /// Returns the running broker's view of a topic's partitions.
     pub(super) fn replicas(&self, topic: &str) -> Vec<ReplicaView> {
         let broker = self.broker.borrow();

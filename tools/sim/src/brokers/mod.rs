@@ -45,6 +45,7 @@ pub mod backlog_reads;
 mod bit_flips;
 pub mod catch_up;
 mod client;
+pub mod clocks;
 mod cluster;
 mod committer;
 mod consumer;

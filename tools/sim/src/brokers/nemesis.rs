@@ -12,6 +12,7 @@ use millrace_runtime::simulated::{Overload, ProcessId, World};
 use millrace_storage::disk::memory::Operation;
 
 use super::bit_flips::BitFlip;
+use super::clocks::ClockSteps;
 use super::faults::{Fault, Faults};
 use super::history::FIRST_CLIENT_ID;
 use super::ledger::Ledger;
@@ -46,20 +47,15 @@ const COMMON_FAULTS: [Fault; 12] = [
 ];
 
 /// The additional faults in histories with an operator.
-const CLUSTER_FAULTS: [Fault; 9] = [
+const CLUSTER_FAULTS: [Fault; 7] = [
     Fault::Restart,
     Fault::CrowdedDisk,
     Fault::Overload,
     Fault::ClientsCut,
     Fault::FailingDisk,
     Fault::BitRot,
-    Fault::ClockStep,
-    Fault::ClockStep,
     Fault::AddedBroker,
 ];
-
-/// The maximum error of a wall clock after a jump.
-const CLOCK_STEP: Duration = Duration::from_secs(60);
 
 /// The task delays of an overloaded broker.
 const OVERLOAD: Overload = Overload {
@@ -93,6 +89,7 @@ pub(super) struct Nemesis {
     overloaded: Option<ProcessId>,
     /// The process id of the most recent client.
     last_client_id: Rc<Cell<u32>>,
+    clock_steps: Option<ClockSteps>,
 }
 
 impl Nemesis {
@@ -101,6 +98,7 @@ impl Nemesis {
         seed: u64,
         faults: &Rc<RefCell<Faults>>,
         last_client_id: &Rc<Cell<u32>>,
+        clock_steps: Option<ClockSteps>,
     ) -> Self {
         Self {
             machines: machines.to_vec(),
@@ -116,6 +114,7 @@ impl Nemesis {
             extra_disk_latency: Duration::ZERO,
             overloaded: None,
             last_client_id: Rc::clone(last_client_id),
+            clock_steps,
         }
     }
 
@@ -188,8 +187,13 @@ impl Nemesis {
         });
     }
 
-    /// Injects a random fault.
+    /// Injects a random fault, and perhaps a step of the clocks.
     pub(super) fn inject_fault(&mut self, world: &World) {
+        if let Some(steps) = &mut self.clock_steps
+            && steps.step(world, &self.machines)
+        {
+            self.record_fault(Fault::ClockStep);
+        }
         let fault = self.choices[self.random.usize(..self.choices.len())];
         self.inject_into_random(world, fault);
     }
@@ -245,8 +249,8 @@ impl Nemesis {
                 machine.terminate(world, Termination::Kill, &mut self.random);
                 let (path, after) = match &self.bit_rot_topic {
                     Some(topic) => (format!("/data/logs/{topic}"), self.random.u64(..4)),
-                    // Skip the opens of the metadata files, which the broker needs to start.
-                    None => (String::new(), 12 + self.random.u64(..12)),
+                    // The broker cannot start without its metadata and journals.
+                    None => ("/data/logs".to_owned(), self.random.u64(..12)),
                 };
                 self.schedule_repair(world, 500, move |world| {
                     machine.disk().fail_at(&path, Operation::Open, after);
@@ -343,15 +347,6 @@ impl Nemesis {
                 ));
                 self.schedule_repair(world, 2_500, move |world| machine.start(world));
             }
-            Fault::ClockStep => {
-                let step = CLOCK_STEP.mul_f64(self.random.f64());
-                let now = START_WALL_TIME + world.age();
-                let to = match self.random.bool() {
-                    true => now + step,
-                    false => now - step,
-                };
-                world.set_wall(process, to);
-            }
             Fault::FullDisk => {
                 let disk = machine.disk();
                 disk.set_capacity(Some(disk.allocated() + self.random.u64(..64 << 10)));
@@ -389,6 +384,9 @@ impl Nemesis {
             repair(world);
         }
         world.heal_network();
+        if self.clock_steps.is_some() {
+            ClockSteps::correct(world, &self.machines);
+        }
         for (start_at, _) in &mut self.stopping {
             *start_at = Duration::ZERO;
         }

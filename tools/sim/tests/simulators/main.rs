@@ -7,6 +7,7 @@ mod backlog_reads;
 mod broker_simulator;
 #[cfg(debug_assertions)]
 mod catch_up;
+mod clocks;
 #[cfg(debug_assertions)]
 mod costs;
 mod counters;
