@@ -220,6 +220,12 @@ impl Client {
                 self.shared()
                     .merge_metadata(&metadata, responder_addr)
                     .await;
+                let requested = match request {
+                    Request::Metadata { topics } => topics.as_deref().unwrap_or_default(),
+                    _ => &[],
+                };
+                let watches = &self.shared().topic_watches;
+                watches.update(requested, &metadata.topics);
                 Ok(metadata)
             }
             other => Err(control::unexpected(other)),

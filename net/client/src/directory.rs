@@ -20,6 +20,8 @@ pub(crate) struct MetadataCache {
     brokers: HashMap<BrokerId, BrokerEntry>,
     leaders: HashMap<LogId, PartitionLeader>,
     names: HashMap<TopicId, String>,
+    /// The latest ID of each topic name.
+    ids: HashMap<String, TopicId>,
     /// The id and partition count of the group offsets topic.
     coordinators: Option<(TopicId, u32)>,
 }
@@ -83,6 +85,7 @@ impl MetadataCache {
 
     fn update_topic(&mut self, topic: &Topic) {
         self.names.insert(topic.id, topic.name.clone());
+        self.set_topic_id(&topic.name, topic.id);
         if topic.name == GROUP_OFFSETS_TOPIC {
             self.coordinators = Some((topic.id, topic.partitions()));
         }
@@ -94,6 +97,18 @@ impl MetadataCache {
                 *cached = *leader;
             }
         }
+    }
+
+    /// Records a topic's current ID.
+    pub(crate) fn set_topic_id(&mut self, name: &str, id: TopicId) {
+        if self.ids.get(name) != Some(&id) {
+            self.ids.insert(name.to_owned(), id);
+        }
+    }
+
+    /// Returns whether the name now belongs to a topic with another ID.
+    pub(crate) fn is_recreated(&self, name: &str, id: TopicId) -> bool {
+        self.ids.get(name).is_some_and(|latest| *latest != id)
     }
 
     /// Returns the shard that serves a partition, if known.

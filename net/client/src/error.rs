@@ -175,7 +175,7 @@ impl ClientError {
         }
     }
 
-    /// Returns whether the partition is permanently gone. A recreated topic has a different id.
+    /// Returns whether the broker does not know the partition. A recreated topic has a different id.
     pub(crate) fn is_gone(&self) -> bool {
         let deleted_codes = [
             ErrorCode::UnknownTopicId,

@@ -43,6 +43,7 @@
 //! - A transaction ([`Client::transactional_producer`]) makes its records and offsets visible
 //!   atomically. By default, consumers see only committed records.
 //! - The client discovers the cluster from one broker and follows leader changes.
+//! - Producers and consumers use added partitions within 30 seconds.
 //! - Memory is bounded: `send` waits for buffer space, and a consumer that is not polled stops
 //!   reading.
 //! - Invalid data from a broker causes an error, never a panic.
@@ -77,6 +78,7 @@ mod runtime;
 mod socket;
 mod streams;
 mod tls;
+mod topic_watch;
 mod topics;
 mod transactions;
 mod transport;

@@ -19,6 +19,7 @@ use crate::producer::Outstanding;
 use crate::runtime::{Either, Runtime, race};
 use crate::socket::UnreachableSender;
 use crate::tls::CertificateCheck;
+use crate::topic_watch::TopicWatches;
 use crate::watch::{Probe, Watch};
 use crate::{ClientError, ConnectOptions, control, transport};
 
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) outstanding: Outstanding,
     pub(crate) login_keys: KeyCache,
     pub(crate) leader_lookups: LeaderLookups,
+    pub(crate) topic_watches: TopicWatches,
     metadata_cache: std::sync::Mutex<MetadataCache>,
     hosts: Hosts,
 }
@@ -49,6 +51,7 @@ impl Shared {
             outstanding: Outstanding::default(),
             login_keys: KeyCache::default(),
             leader_lookups: LeaderLookups::default(),
+            topic_watches: TopicWatches::default(),
             metadata_cache: std::sync::Mutex::default(),
             hosts: Hosts::default(),
         }

@@ -1,6 +1,8 @@
 //! The same client inside a glommio executor, against a broker on tokio.
 #![cfg(feature = "glommio")]
 
+use std::sync::Arc;
+
 use crate::fake;
 
 use fake::{FakeBroker, TOPIC};
@@ -12,23 +14,39 @@ use millrace_client::{
 
 #[test]
 fn records_round_trip() {
+    let broker = run_on_glommio(|_, options| round_trip(options));
+    assert_eq!(broker.values(0).len() + broker.values(1).len(), 500);
+    let committed = broker.state().group.committed.clone();
+    assert_eq!(committed.values().sum::<u64>(), 500);
+}
+
+#[test]
+fn idle_clients_notice_added_partitions() {
+    run_on_glommio(|broker, options| async move {
+        crate::added_partitions::check_idle_clients(&broker, options).await;
+    });
+}
+
+/// Runs a test against a broker with two partitions, and returns the broker.
+fn run_on_glommio<F: Future<Output = ()> + 'static>(
+    test: impl FnOnce(Arc<FakeBroker>, ConnectOptions) -> F + Send + 'static,
+) -> Arc<FakeBroker> {
     let tokio = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .unwrap();
-    let broker = tokio.block_on(async { FakeBroker::start(2) });
+    let broker = tokio.block_on(async { Arc::new(FakeBroker::start(2)) });
+    let shared = Arc::clone(&broker);
     let options = ConnectOptions {
         runtime: RuntimeKind::Glommio,
         ..broker.options()
     };
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
         .preempt_timer(millrace_net::PREEMPTION_TIMER)
-        .spawn(move || round_trip(options))
+        .spawn(move || test(shared, options))
         .unwrap();
     executor.join().unwrap();
-    assert_eq!(broker.values(0).len() + broker.values(1).len(), 500);
-    let committed = broker.state().group.committed.clone();
-    assert_eq!(committed.values().sum::<u64>(), 500);
+    broker
 }
 
 async fn round_trip(options: ConnectOptions) {

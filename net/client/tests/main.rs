@@ -1,6 +1,7 @@
 //! The integration tests, in one program so that they are compiled and linked once.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod added_partitions;
 mod connect;
 mod consume;
 mod fake;

@@ -10,4 +10,5 @@ mod broker {
     mod groups;
     mod growth;
     mod recovery;
+    mod topic_changes;
 }

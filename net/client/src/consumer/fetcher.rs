@@ -48,6 +48,8 @@ pub(crate) enum Item {
     Frame(BufferedFrame),
     /// The partition failed; no more items follow.
     Failed(ClientError),
+    /// The topic now has this many partitions. The item belongs to no fetcher.
+    PartitionCount(u32),
 }
 
 /// A frame that the consumer has not decoded yet.
@@ -73,6 +75,8 @@ pub(crate) struct BufferPermits {
 pub(crate) enum OpenPolicy {
     /// Report the error to the caller.
     Once,
+    /// Retry unless the topic has been deleted. Used for an added partition, which no caller awaits.
+    WhileTopicExists,
     /// Retry until the stream opens or the partition is revoked. Used by group members, because the
     /// coordinator revokes deleted partitions.
     Retry,
@@ -283,6 +287,17 @@ impl Fetcher {
                 RecoveryAction::Retry
             }
             _ if self.open_policy == OpenPolicy::Retry && error.is_retriable() => {
+                RecoveryAction::Retry
+            }
+            (code, _)
+                if self.open_policy == OpenPolicy::WhileTopicExists
+                    && error.is_retriable()
+                    && code != ErrorCode::UnknownTopicId =>
+            {
+                RecoveryAction::Retry
+            }
+            // The leader may not have learned of an added partition yet.
+            (ErrorCode::UnknownTopicOrPartition, _) if attempt < OPEN_ATTEMPTS => {
                 RecoveryAction::Retry
             }
             _ if attempt < OPEN_ATTEMPTS && matches!(error, ClientError::Disconnected { .. }) => {

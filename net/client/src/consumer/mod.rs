@@ -1,18 +1,19 @@
 //! The consumer, which merges the records of a topic's partitions in arrival order.
 
+mod added_partitions;
 pub(crate) mod fetcher;
 mod nearby;
 pub(crate) mod record;
 mod seek;
 mod stream;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::vec;
 
 use millrace_model::{Decompressor, LogId, MAX_FRAME_LEN, Offset, PartitionId};
 use millrace_wire::{OffsetSpec, Topic};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use self::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, OpenPolicy};
 pub use self::record::{ConsumerRecord, RecordHeader};
@@ -46,9 +47,9 @@ pub enum OffsetReset {
 pub struct ConsumerOptions {
     /// The topic.
     pub topic: String,
-    /// The partitions to read; `None` for all.
+    /// The partitions to read; `None` for all, including those that are added later.
     pub partitions: Option<Vec<PartitionId>>,
-    /// The start position.
+    /// The start position. A partition that is added later is always read from its start.
     pub from: OffsetSpec,
     /// Per-partition overrides of the start position.
     pub from_by_partition: Vec<(PartitionId, OffsetSpec)>,
@@ -109,12 +110,21 @@ impl ConsumerOptions {
 ///
 /// If the application stops requesting records, the consumer stops reading and the broker waits.
 ///
+/// A consumer of all partitions reads added ones within 30 seconds. If the topic is deleted, each
+/// partition fails with `UNKNOWN_TOPIC_ID`, and a recreated topic needs a new consumer.
+///
 /// All async methods are cancel safe: cancelling one loses no record.
 #[derive(Debug)]
 pub struct Consumer {
     client: Client,
     topic: Topic,
     partitions: Vec<Partition>,
+    /// The partition index of each running fetcher. Numbers are never reused, so items from a
+    /// stopped fetcher are ignored.
+    fetchers: BTreeMap<usize, usize>,
+    next_number: usize,
+    /// Dropped to end the task that reports added partitions.
+    watch_task: Option<oneshot::Sender<()>>,
     fetch_state: FetchState,
     /// Items from the fetchers, tagged with the task number.
     items: flume::Receiver<(usize, Item)>,
@@ -144,13 +154,14 @@ struct FetchState {
 #[derive(Debug)]
 struct Partition {
     log: LogId,
-    /// The number of the current fetcher. It starts at the partition's index and grows by the
-    /// partition count on each restart, so items from an earlier fetcher are ignored.
-    number: usize,
+    /// The number of the running fetcher.
+    fetcher: Option<usize>,
     /// The next offset to return to the application.
     position: Offset,
     /// The high watermark when the stream was first opened.
     end: Offset,
+    /// Whether the partition is newer than the consumer, so that `end` stays zero until a seek.
+    is_added: bool,
     open: bool,
     failed: bool,
     paused: bool,
@@ -197,12 +208,15 @@ impl Consumer {
             bytes: Arc::new(Semaphore::new(options.buffer_bytes)),
             buffer_bytes: options.buffer_bytes,
         };
-        let numbered = partitions.iter().enumerate();
         let mut consumer = Self {
             client,
-            partitions: numbered
-                .map(|(number, &partition)| Partition::new(&topic, partition, number))
+            partitions: partitions
+                .into_iter()
+                .map(|partition| Partition::new(&topic, partition))
                 .collect(),
+            fetchers: BTreeMap::new(),
+            next_number: 0,
+            watch_task: None,
             topic,
             fetch_state,
             items,
@@ -219,6 +233,9 @@ impl Consumer {
         while consumer.partitions.iter().any(|partition| !partition.open) {
             let (number, item) = consumer.receive().await?;
             consumer.park(number, item)?;
+        }
+        if options.partitions.is_none() {
+            consumer.watch_partition_count();
         }
         Ok(consumer)
     }
@@ -324,15 +341,22 @@ impl Consumer {
         self.partitions.iter().all(Partition::is_at_end)
     }
 
-    /// Starts a partition's fetcher.
-    fn spawn_fetcher(&self, index: usize, from: OffsetSpec) {
-        let partition = &self.partitions[index];
+    /// Starts a partition's fetcher, and returns its number.
+    fn spawn_fetcher(&mut self, index: usize, from: OffsetSpec) -> usize {
+        let number = self.next_number;
+        self.next_number += 1;
+        self.fetchers.insert(number, index);
+        let partition = &mut self.partitions[index];
+        partition.fetcher = Some(number);
         let fetcher = Fetcher {
             client: self.client.clone(),
             log: partition.log,
-            index: partition.number,
+            index: number,
             reset: self.fetch_state.reset,
-            open_policy: OpenPolicy::Once,
+            open_policy: match partition.is_added {
+                true => OpenPolicy::WhileTopicExists,
+                false => OpenPolicy::Once,
+            },
             items: self.fetch_state.items.clone(),
             bytes: Arc::clone(&self.fetch_state.bytes),
             buffer_bytes: self.fetch_state.buffer_bytes,
@@ -341,6 +365,7 @@ impl Consumer {
         };
         let runtime = &self.client.shared().runtime;
         runtime.spawn(fetcher.run(from, Arc::clone(&partition.stop)));
+        number
     }
 
     /// Handles an item, but parks a frame for later instead of decoding it.
@@ -357,8 +382,7 @@ impl Consumer {
     /// Returns the index of the partition with this fetcher number, or `None` if the fetcher was
     /// replaced.
     fn index_of(&self, number: usize) -> Option<usize> {
-        let index = number.checked_rem(self.partitions.len())?;
-        (self.partitions[index].number == number).then_some(index)
+        self.fetchers.get(&number).copied()
     }
 
     /// Returns whether all partitions have failed.
@@ -415,20 +439,24 @@ impl Consumer {
 
     /// Handles an item from a fetcher, unless the fetcher was replaced.
     fn handle(&mut self, number: usize, item: Item) -> Result<(), ClientError> {
-        let Some(index) = self.index_of(number) else {
-            return Ok(());
-        };
-        let partition = &mut self.partitions[index];
-        match item {
-            Item::Opened(opened) => {
-                partition.open = true;
-                partition.position = opened.start;
-                partition.end = opened.high_watermark;
+        match (item, self.index_of(number)) {
+            (Item::PartitionCount(count), _) => {
+                self.add_partitions(count);
                 Ok(())
             }
-            Item::Frame(fetched) => self.decode(index, fetched),
-            Item::Failed(error) => {
-                partition.failed = true;
+            (_, None) => Ok(()),
+            (Item::Opened(opened), Some(index)) => {
+                let partition = &mut self.partitions[index];
+                partition.open = true;
+                partition.position = opened.start;
+                if !partition.is_added {
+                    partition.end = opened.high_watermark;
+                }
+                Ok(())
+            }
+            (Item::Frame(fetched), Some(index)) => self.decode(index, fetched),
+            (Item::Failed(error), Some(index)) => {
+                self.partitions[index].failed = true;
                 Err(error)
             }
         }
@@ -473,15 +501,16 @@ impl Drop for Consumer {
 }
 
 impl Partition {
-    fn new(topic: &Topic, partition: PartitionId, number: usize) -> Self {
+    fn new(topic: &Topic, partition: PartitionId) -> Self {
         Self {
             log: LogId {
                 topic: topic.id,
                 partition,
             },
-            number,
+            fetcher: None,
             position: Offset::ZERO,
             end: Offset::ZERO,
+            is_added: false,
             open: false,
             failed: false,
             paused: false,
@@ -491,7 +520,7 @@ impl Partition {
 
     /// Returns whether there are no more records to wait for.
     fn is_at_end(&self) -> bool {
-        self.failed || self.paused || (self.open && self.position >= self.end)
+        self.failed || self.paused || self.is_added || (self.open && self.position >= self.end)
     }
 }
 

@@ -75,9 +75,8 @@ impl Consumer {
     async fn restart(&mut self, index: usize, from: OffsetSpec) -> Result<(), ClientError> {
         self.stop(index);
         let partition = &mut self.partitions[index];
-        (partition.open, partition.failed) = (false, false);
-        self.spawn_fetcher(index, from);
-        let number = self.partitions[index].number;
+        (partition.open, partition.failed, partition.is_added) = (false, false, false);
+        let number = self.spawn_fetcher(index, from);
         while !self.partitions[index].open {
             let (source_index, item) = self.receive().await?;
             match self.park(source_index, item) {
@@ -92,11 +91,12 @@ impl Consumer {
 
     /// Stops a partition's fetcher and discards its buffered frames.
     fn stop(&mut self, index: usize) {
-        let partitions = self.partitions.len();
         let partition = &mut self.partitions[index];
         partition.stop.close();
         partition.stop = Arc::new(Semaphore::new(0));
-        partition.number += partitions;
+        if let Some(number) = partition.fetcher.take() {
+            self.fetchers.remove(&number);
+        }
         self.parked
             .retain(|(parked_index, _)| *parked_index != index);
         if self

@@ -1,5 +1,6 @@
 //! Offset commits with the member's current epoch, and their retries.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_model::{ErrorCode, Offset};
@@ -61,6 +62,28 @@ impl Committer {
             }
             attempt += 1;
             self.client.shared().runtime.sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    /// Commits the last offsets of revoked partitions. The reason may be that their topic was
+    /// recreated, which a member that is behind has not noticed, so the metadata is refreshed first.
+    pub(super) async fn commit_revoked(
+        &self,
+        partitions: &[GroupPartition],
+        mut offsets: Vec<CommitOffset>,
+    ) -> Result<(), ClientError> {
+        let names: BTreeSet<&str> = partitions.iter().map(|it| &*it.topic).collect();
+        let names = Vec::from_iter(names);
+        self.client.refresh_topics(&names).await;
+        let recreated: BTreeSet<&str> = partitions
+            .iter()
+            .filter(|partition| is_recreated(&self.client, partition))
+            .map(|partition| &*partition.topic)
+            .collect();
+        offsets.retain(|offset| !recreated.contains(&*offset.topic));
+        match offsets.is_empty() {
+            true => Ok(()),
+            false => self.commit(&offsets, CommitRetries::Long).await,
         }
     }
 
@@ -156,6 +179,13 @@ fn all_committed(codes: &[ErrorCode], offsets: &[CommitOffset]) -> Result<(), Cl
             ),
         }),
     }
+}
+
+/// Returns whether the partition's topic has been deleted and created again. Commits name topics,
+/// so an offset of the old topic would make the group skip records of the new one.
+pub(super) fn is_recreated(client: &Client, partition: &GroupPartition) -> bool {
+    let cache = client.shared().metadata_cache();
+    cache.is_recreated(&partition.topic, partition.log.topic)
 }
 
 /// Returns the partition's processed offset as an offset to commit.

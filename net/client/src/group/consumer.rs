@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::commit::{CommitRetries, Committer, processed_offset, to_commit};
 use super::driver::{Activity, Command, Driver, Event};
+use super::initial_partitions::InitialPartitions;
 use super::membership::Membership;
 use super::reader::{Reader, Slot, Until};
 use super::{CommitMode, GroupOptions, GroupPartition, GroupRecord, RebalanceListener};
@@ -87,9 +88,16 @@ impl GroupConsumer {
     async fn open(client: Client, mut options: GroupOptions) -> Result<Self, ClientError> {
         options.check()?;
         let shared = Arc::clone(client.shared());
+        let names: Vec<_> = options.topics.iter().map(String::as_str).collect();
+        let names = options.pattern.is_none().then_some(names.as_slice());
+        let initial_partitions = match options.offset_reset {
+            OffsetReset::Latest => InitialPartitions::fetch(&client, names).await?,
+            OffsetReset::Earliest | OffsetReset::None => InitialPartitions::default(),
+        };
         let reader = Reader::new(
             client.clone(),
             options.offset_reset,
+            initial_partitions,
             options.buffer_bytes,
             options.decompressed_bytes_max,
             options.rack.as_deref(),
@@ -241,11 +249,7 @@ impl GroupConsumer {
         }
         let _call = self.begin_call();
         self.reader.mark_processed();
-        let offsets: Vec<_> = self.reader.uncommitted().map(processed_offset).collect();
-        let uncommitted = self.reader.uncommitted();
-        let logs: Vec<_> = uncommitted
-            .map(|slot| (slot.partition.log, slot.processed))
-            .collect();
+        let (offsets, logs) = self.processed_offsets();
         if !offsets.is_empty() {
             let committer = &self.committer;
             committer
@@ -498,7 +502,8 @@ impl GroupConsumer {
             offsets.extend(processed);
         }
         let (committer, has_offsets) = (self.committer.clone(), !offsets.is_empty());
-        let commit = async move { committer.commit(&offsets, CommitRetries::Long).await };
+        let revoked = partitions.clone();
+        let commit = async move { committer.commit_revoked(&revoked, offsets).await };
         if has_offsets && let Err(error) = self.requests.release.run(&self.client, commit).await {
             // The next owner will reread some records, as after a crash.
             tracing::warn!(group = %self.options.group, %error, "partitions were revoked without a commit");
@@ -540,12 +545,7 @@ impl GroupConsumer {
         &self,
         retries: CommitRetries,
     ) -> impl Future<Output = Result<Vec<(LogId, Offset)>, ClientError>> + use<> {
-        let offsets: Vec<_> = self.reader.uncommitted().map(processed_offset).collect();
-        let logs: Vec<_> = self
-            .reader
-            .uncommitted()
-            .map(|slot| (slot.partition.log, slot.processed))
-            .collect();
+        let (offsets, logs) = self.processed_offsets();
         let committer = self.committer.clone();
         async move {
             if !offsets.is_empty() {
@@ -553,6 +553,14 @@ impl GroupConsumer {
             }
             Ok(logs)
         }
+    }
+
+    /// Returns the offsets to commit, by topic name and by log.
+    fn processed_offsets(&self) -> (Vec<CommitOffset>, Vec<(LogId, Offset)>) {
+        let slots = self.reader.committable().into_iter();
+        slots
+            .map(|slot| (processed_offset(slot), (slot.partition.log, slot.processed)))
+            .unzip()
     }
 
     fn begin_call(&self) -> CallGuard {

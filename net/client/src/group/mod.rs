@@ -12,6 +12,7 @@ mod admin;
 mod commit;
 mod consumer;
 mod driver;
+mod initial_partitions;
 mod membership;
 #[cfg(test)]
 mod membership_tests;

@@ -53,6 +53,8 @@ pub struct GroupOptions {
     /// The policy for committing offsets.
     pub commit: CommitMode,
     /// The start position if the group has no committed offset or the offset is out of range.
+    /// With [`OffsetReset::Latest`], a partition or topic that is created after the member has
+    /// joined is still read from its start.
     pub offset_reset: OffsetReset,
     /// Maximum bytes of buffered frames across all partitions.
     pub buffer_bytes: usize,

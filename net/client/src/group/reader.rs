@@ -12,6 +12,8 @@ use millrace_model::{Decompressor, LogId, Offset, PartitionId};
 use millrace_wire::OffsetSpec;
 use tokio::sync::Semaphore;
 
+use super::commit::is_recreated;
+use super::initial_partitions::InitialPartitions;
 use super::{GroupPartition, GroupRecord};
 use crate::consumer::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, OpenPolicy};
 use crate::consumer::{FRAMES_PER_PARTITION, record};
@@ -44,6 +46,7 @@ pub(super) struct Slot {
 pub(super) struct Reader {
     client: Client,
     reset: OffsetReset,
+    initial_partitions: InitialPartitions,
     buffer_bytes: usize,
     decompressed_bytes_max: usize,
     rack: Option<Arc<str>>,
@@ -84,6 +87,7 @@ impl Reader {
     pub(super) fn new(
         client: Client,
         reset: OffsetReset,
+        initial_partitions: InitialPartitions,
         buffer_bytes: usize,
         decompressed_bytes_max: usize,
         rack: Option<&str>,
@@ -98,6 +102,7 @@ impl Reader {
         Ok(Self {
             client,
             reset,
+            initial_partitions,
             buffer_bytes,
             decompressed_bytes_max,
             rack: rack.map(Arc::from),
@@ -115,11 +120,13 @@ impl Reader {
 
     /// Starts reading a partition at the committed offset, or according to the reset policy.
     pub(super) fn start(&mut self, partition: GroupPartition, committed: Option<Offset>) {
-        let from = match (committed, self.reset) {
-            (Some(offset), _) => OffsetSpec::At(offset),
-            (None, OffsetReset::Latest) => OffsetSpec::Latest,
-            (None, OffsetReset::Earliest | OffsetReset::None) => OffsetSpec::Earliest,
+        let from = match committed {
+            Some(offset) => OffsetSpec::At(offset),
+            None => self.initial_partitions.start_of(partition.log),
         };
+        // The assignment may be newer than the cached metadata.
+        let (shared, id) = (self.client.shared(), partition.log.topic);
+        shared.metadata_cache().set_topic_id(&partition.topic, id);
         self.start_at(partition, from, committed);
     }
 
@@ -256,6 +263,12 @@ impl Reader {
             .filter(|slot| slot.open && slot.committed != Some(slot.processed))
     }
 
+    /// Like [`Reader::uncommitted`], without the partitions of recreated topics.
+    pub(super) fn committable(&self) -> Vec<&Slot> {
+        let is_current = |slot: &&Slot| !is_recreated(&self.client, &slot.partition);
+        self.uncommitted().filter(is_current).collect()
+    }
+
     /// Records these offsets as committed.
     pub(super) fn mark_committed(&mut self, offsets: &[(LogId, Offset)]) {
         for slot in self.slots.values_mut() {
@@ -328,6 +341,7 @@ impl Reader {
                 }
                 Ok(())
             }
+            Item::PartitionCount(_) => unreachable!("the coordinator assigns added partitions"),
             Item::Failed(error) => match self.slots.get_mut(&number) {
                 Some(slot) if !slot.stopped => {
                     slot.failed = true;

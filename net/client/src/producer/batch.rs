@@ -50,6 +50,11 @@ impl Batch {
         }
     }
 
+    /// Returns whether the batch has been encoded, which binds it to one log.
+    pub(super) fn is_encoded(&self) -> bool {
+        matches!(self.content, Content::Frame(..))
+    }
+
     /// Returns the frame with the current stamp. The first call compresses and also returns the
     /// builder for reuse; later calls patch the frame if the stamp has changed.
     pub(super) fn frame(

@@ -11,6 +11,7 @@ mod queue;
 mod queue_tests;
 mod record;
 mod retried_errors;
+mod slots;
 mod writer;
 
 use std::sync::{Arc, OnceLock};
@@ -29,8 +30,10 @@ use self::queue::QueueOptions;
 pub use self::record::{Delivery, ProducerRecord, RecordMetadata};
 use self::retried_errors::Reports;
 pub use self::retried_errors::Troubles;
+use self::slots::PartitionSlots;
 pub(crate) use self::writer::TransactionState;
 use crate::runtime::{block_until, race};
+use crate::topic_watch::TopicWatch;
 use crate::{Client, ClientError};
 pub use millrace_model::murmur2;
 use millrace_model::partition_of_key;
@@ -126,16 +129,18 @@ impl ProducerOptions {
 /// `#[tokio::main]` blocks for up to two seconds. It cannot do so on a single-threaded runtime or
 /// in a spawned task.
 ///
-/// The partition count is fixed when the producer is opened.
+/// The producer uses added partitions within 30 seconds, which changes the partition of most keys.
+/// If the topic is deleted, deliveries fail with `UNKNOWN_TOPIC_ID` until it is created again.
 #[derive(Debug)]
 pub struct Producer {
     client: Client,
     topic: Topic,
+    watch: Arc<TopicWatch>,
     options: ProducerOptions,
     buffer: Arc<Semaphore>,
     sticky: Arc<StickyPartition>,
-    /// Indexed by partition. The mailbox and its task are created with the first record.
-    mailboxes: Vec<OnceLock<Arc<Mailbox>>>,
+    /// A partition's mailbox and its task are created with its first record.
+    mailboxes: PartitionSlots<Arc<Mailbox>>,
     reports: Reports,
     /// Set once the topic is known to support delays, which never changes.
     supports_delays: OnceLock<()>,
@@ -158,7 +163,8 @@ impl Producer {
         Ok(Self {
             buffer: Arc::new(Semaphore::new(options.buffer_bytes)),
             sticky: Arc::new(StickyPartition::new(topic.partitions())),
-            mailboxes: (0..topic.partitions()).map(|_| OnceLock::new()).collect(),
+            mailboxes: PartitionSlots::new(),
+            watch: client.watch_topic(&topic),
             client,
             topic,
             options,
@@ -181,8 +187,7 @@ impl Producer {
 
     /// Stops the producer and discards its unsent records.
     pub(crate) fn abandon(self) {
-        let mailboxes = self.mailboxes.iter().filter_map(OnceLock::get);
-        mailboxes.for_each(|mailbox| mailbox.abandon());
+        self.mailboxes.iter().for_each(|mailbox| mailbox.abandon());
     }
 
     /// Queues a record and returns a future for its result. Waits while the producer's buffer is
@@ -190,9 +195,14 @@ impl Producer {
     ///
     /// # Errors
     /// [`ClientError::Refused`] if the record exceeds `max.message.bytes` or the buffer size, or
-    /// its partition does not exist.
+    /// its partition does not exist. The metadata is refreshed before a partition is rejected, and
+    /// that request can fail too.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, ClientError> {
-        let partition = self.partition(&record)?;
+        let partitions = self.watch.partitions();
+        let partition = self.partition(&record, partitions);
+        if partition.0 >= partitions {
+            Box::pin(self.check_added(partition)).await?;
+        }
         if record.is_delayed() && self.supports_delays.get().is_none() {
             Box::pin(self.client.max_delay_ms(&self.topic.name)).await?;
             self.supports_delays.get_or_init(|| ());
@@ -227,7 +237,7 @@ impl Producer {
     /// deliveries report which. With [`Acks::None`], waits until the broker has read them.
     pub async fn flush(&self) {
         let (mut results, mut receipts) = (Vec::new(), Vec::new());
-        for mailbox in self.mailboxes.iter().filter_map(OnceLock::get) {
+        for mailbox in self.mailboxes.iter() {
             let mut inbox = mailbox.inbox();
             results.append(&mut inbox.flush());
             if self.options.acks == Acks::None {
@@ -263,13 +273,20 @@ impl Producer {
         &self.topic
     }
 
-    fn partition(&self, record: &ProducerRecord) -> Result<PartitionId, ClientError> {
-        let partitions = self.topic.partitions();
-        let partition = match (&record.partition, &record.key, self.options.partitioner) {
-            (Some(PartitionId(partition)), _, _) => *partition,
-            (None, Some(key), Partitioner::KeyHash) => partition_of_key(key, partitions),
-            (None, _, _) => self.sticky.current(),
-        };
+    fn partition(&self, record: &ProducerRecord, partitions: u32) -> PartitionId {
+        PartitionId(
+            match (&record.partition, &record.key, self.options.partitioner) {
+                (Some(PartitionId(partition)), _, _) => *partition,
+                (None, Some(key), Partitioner::KeyHash) => partition_of_key(key, partitions),
+                (None, _, _) => self.sticky.current(partitions),
+            },
+        )
+    }
+
+    /// Checks that a partition has been added since the last refresh.
+    async fn check_added(&self, PartitionId(partition): PartitionId) -> Result<(), ClientError> {
+        self.client.metadata(Some(&[&self.topic.name])).await?;
+        let partitions = self.watch.partitions();
         if partition >= partitions {
             let name = &self.topic.name;
             let message = format!(
@@ -281,7 +298,7 @@ impl Producer {
                 message,
             ));
         }
-        Ok(PartitionId(partition))
+        Ok(())
     }
 
     async fn reserve(&self, bytes: usize) -> Result<Reservation, ClientError> {
@@ -309,7 +326,7 @@ impl Producer {
     }
 
     fn mailbox(&self, partition: PartitionId) -> &Arc<Mailbox> {
-        self.mailboxes[partition.0 as usize].get_or_init(|| {
+        self.mailboxes.get_or_init(partition, || {
             let inbox = Inbox::new(self.batch_limits(), self.transaction.clone());
             let mailbox = Arc::new(Mailbox::new(inbox, self.options.acks));
             self.client.shared().outstanding.add(&mailbox);
@@ -317,6 +334,7 @@ impl Producer {
                 self.client.clone(),
                 Arc::clone(&mailbox),
                 Arc::clone(&self.sticky),
+                Arc::clone(&self.watch),
                 self.queue_options(LogId {
                     topic: self.topic.id,
                     partition,
@@ -365,12 +383,11 @@ impl Producer {
 
 impl Drop for Producer {
     fn drop(&mut self) {
-        for mailbox in self.mailboxes.iter().filter_map(OnceLock::get) {
+        for mailbox in self.mailboxes.iter() {
             mailbox.inbox().end();
             mailbox.wake();
         }
-        let mailboxes = || self.mailboxes.iter().filter_map(OnceLock::get);
-        let is_sent = || mailboxes().all(|mailbox| mailbox.is_finished());
+        let is_sent = || self.mailboxes.iter().all(|mailbox| mailbox.is_finished());
         block_until(EXIT_TIMEOUT, is_sent);
     }
 }

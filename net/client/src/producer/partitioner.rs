@@ -17,7 +17,6 @@ pub enum Partitioner {
 #[derive(Debug)]
 pub(super) struct StickyPartition {
     current: AtomicU32,
-    partitions: u32,
 }
 
 impl StickyPartition {
@@ -25,17 +24,22 @@ impl StickyPartition {
     pub(super) fn new(partitions: u32) -> Self {
         Self {
             current: AtomicU32::new(fastrand::u32(..partitions)),
-            partitions,
         }
     }
 
-    pub(super) fn current(&self) -> u32 {
-        self.current.load(Ordering::Relaxed)
+    /// Returns the current partition, given the topic's present partition count.
+    pub(super) fn current(&self, partitions: u32) -> u32 {
+        let current = self.current.load(Ordering::Relaxed);
+        if current < partitions {
+            return current;
+        }
+        self.current.store(0, Ordering::Relaxed);
+        0
     }
 
     /// Advances to the next partition if the closed batch belonged to the current one.
     pub(super) fn batch_closed(&self, partition: u32) {
-        let next = (partition + 1) % self.partitions;
+        let next = partition + 1;
         let _ =
             self.current
                 .compare_exchange(partition, next, Ordering::Relaxed, Ordering::Relaxed);
@@ -49,10 +53,10 @@ mod tests {
     #[test]
     fn a_closed_batch_advances_only_its_own_sticky_partition() {
         let sticky = StickyPartition::new(3);
-        let first = sticky.current();
+        let first = sticky.current(3);
         sticky.batch_closed((first + 1) % 3);
-        assert_eq!(sticky.current(), first);
+        assert_eq!(sticky.current(3), first);
         sticky.batch_closed(first);
-        assert_eq!(sticky.current(), (first + 1) % 3);
+        assert_eq!(sticky.current(3), (first + 1) % 3);
     }
 }

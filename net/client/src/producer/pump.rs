@@ -19,6 +19,7 @@ use crate::client::LEADER_CHECK_INTERVAL;
 use crate::link::Link;
 use crate::runtime::{Either, Runtime, race};
 use crate::streams::{AckReceiver, FrameSender, open_produce};
+use crate::topic_watch::TopicWatch;
 use crate::{Client, ClientError};
 
 /// Initial delay before retrying a new leader that does not know yet that it leads, which takes
@@ -100,6 +101,7 @@ pub(super) struct Pump {
     pub(super) client: Client,
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) sticky: Arc<StickyPartition>,
+    watch: Arc<TopicWatch>,
     pub(super) options: QueueOptions,
     queue: Queue,
     /// The part of the current frame that the transport has not accepted yet.
@@ -147,6 +149,7 @@ impl Pump {
         client: Client,
         mailbox: Arc<Mailbox>,
         sticky: Arc<StickyPartition>,
+        watch: Arc<TopicWatch>,
         options: QueueOptions,
         reports: Reports,
     ) -> Self {
@@ -157,6 +160,7 @@ impl Pump {
             client,
             mailbox,
             sticky,
+            watch,
             options,
             queue,
             outgoing: Bytes::new(),
@@ -228,15 +232,14 @@ impl Pump {
         }
     }
 
-    /// Handles a failure to open a stream. Fails all batches if the error is not retriable or the
-    /// topic is gone.
+    /// Handles a failure to open a stream. Fails all batches if the error is not retriable.
     async fn on_open_error(&mut self, error: &ClientError) {
         let error = &self.client.with_topic_name(self.options.log, error.clone());
-        if !error.is_retriable() || error.is_gone() {
-            let now = self.runtime().now();
-            self.collect(now);
-            self.queue.fail(error);
-            return;
+        if error.is_gone() {
+            return self.on_unknown_partition(error).await;
+        }
+        if !error.is_retriable() {
+            return self.fail(error);
         }
         if error.code() != ErrorCode::NotLeaderOrFollower {
             self.reports.report(error.clone());
@@ -245,10 +248,40 @@ impl Pump {
         // The link backs off after a failed connection, but not after a rejected stream.
         let moved = self.client.find_leader(self.options.log).await;
         if moved != Ok(true) && !matches!(error, ClientError::Connect { .. }) {
-            let pause = LEADER_BACKOFF.saturating_mul(1 << self.rejections.min(8));
-            self.rejections += 1;
-            self.runtime().sleep(pause.min(RETRY_BACKOFF)).await;
+            self.back_off().await;
         }
+    }
+
+    /// Handles a broker that does not know the partition. The topic has been deleted or recreated,
+    /// or the partition is so new that its leader has not learned of it.
+    async fn on_unknown_partition(&mut self, error: &ClientError) {
+        // After a failed lookup, the last known state decides.
+        let _ = self.client.find_leader(self.options.log).await;
+        let (topic, log) = (self.watch.state(), self.options.log);
+        let is_recreated = topic.id != log.topic;
+        // A transaction must not commit if some of its records were deleted with the old topic.
+        let must_abort = is_recreated && self.options.transaction.is_some();
+        if !topic.exists || log.partition.0 >= topic.partitions || must_abort {
+            self.fail(error);
+        } else if is_recreated {
+            self.options.log.topic = topic.id;
+            self.queue.switch_log(self.options.log, error);
+        } else {
+            self.reports.report(error.clone());
+            self.back_off().await;
+        }
+    }
+
+    fn fail(&mut self, error: &ClientError) {
+        let now = self.runtime().now();
+        self.collect(now);
+        self.queue.fail(error);
+    }
+
+    async fn back_off(&mut self) {
+        let pause = LEADER_BACKOFF.saturating_mul(1 << self.rejections.min(8));
+        self.rejections += 1;
+        self.runtime().sleep(pause.min(RETRY_BACKOFF)).await;
     }
 
     async fn drive(

@@ -360,6 +360,19 @@ impl Queue {
         }
     }
 
+    /// Continues in the log of a recreated topic, while no stream is open. Batches that were sent to
+    /// the previous log fail with `error`.
+    pub(super) fn switch_log(&mut self, log: LogId, error: &ClientError) {
+        let options = QueueOptions {
+            log,
+            ..self.options.clone()
+        };
+        let mut previous = std::mem::replace(self, Self::new(options));
+        let batches = std::mem::take(&mut previous.waiting).into_iter();
+        (previous.waiting, self.waiting) = batches.partition(Batch::is_encoded);
+        previous.fail(error);
+    }
+
     /// Fails batches whose delivery timeout has passed. Batches in flight stay in the queue because
     /// their acknowledgements will still arrive.
     pub(super) fn expire(&mut self, now: Instant) {

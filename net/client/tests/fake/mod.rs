@@ -68,6 +68,8 @@ pub(crate) struct State {
     pub(crate) garbage: Option<Vec<u8>>,
     /// Consume streams are cut after this many frames, once each.
     pub(crate) cut_consumers_after: Option<usize>,
+    /// The number of streams to reject like a leader that has not learned of the partition yet.
+    pub(crate) unknown_partition_errors: u32,
     pub(crate) log_start: u64,
     pub(crate) group: FakeGroup,
 }
@@ -225,6 +227,9 @@ impl Server {
             send.finish().ok()?;
             return Some(());
         }
+        if kind != StreamKind::Control && self.take_unknown_partition_error() {
+            return reject(&mut send, ErrorCode::UnknownTopicOrPartition).await;
+        }
         match kind {
             StreamKind::Control => {
                 let request = message(&mut reader, &mut recv).await?;
@@ -264,6 +269,11 @@ impl Server {
                 panic!("a client opens no {kind:?} stream")
             }
         }
+    }
+
+    fn take_unknown_partition_error(&self) -> bool {
+        let errors = &mut self.state.lock().unwrap().unknown_partition_errors;
+        std::mem::replace(errors, errors.saturating_sub(1)) > 0
     }
 
     fn respond(&self, request: Request) -> Response {
