@@ -16,7 +16,7 @@ const FOLDERS: [&str; 8] = [
 ];
 
 /// The pages outside `docs`.
-const PAGES: [&str; 16] = [
+const PAGES: [&str; 17] = [
     "engine/shard/README.md",
     "engine/operations/README.md",
     "engine/controller/README.md",
@@ -32,6 +32,7 @@ const PAGES: [&str; 16] = [
     "tools/console/README.md",
     "tools/deployments/README.md",
     "net/README.md",
+    "net/client/README.md",
     "replication/README.md",
 ];
 

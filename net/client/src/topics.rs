@@ -1,6 +1,6 @@
 //! Admin requests for topics.
 
-use millrace_model::{LogId, Offset, TopicId};
+use millrace_model::{ErrorCode, LogId, Offset, PartitionId, TopicId};
 use millrace_wire::{Request, Response, TopicDescription};
 
 use crate::{Client, ClientError, control};
@@ -101,6 +101,24 @@ impl Client {
             Response::Topic(description) => Ok(description),
             other => Err(control::unexpected(other)),
         }
+    }
+
+    /// Returns the ID of a partition's log, for methods such as [`Self::list_offset`] and
+    /// [`Self::delete_records`].
+    ///
+    /// # Errors
+    /// `UNKNOWN_TOPIC_OR_PARTITION`.
+    pub async fn log_id(&self, topic: &str, partition: PartitionId) -> Result<LogId, ClientError> {
+        let metadata = self.topic(topic).await?;
+        let count = metadata.partitions();
+        if partition.0 >= count {
+            return Err(ClientError::rejected(
+                ErrorCode::UnknownTopicOrPartition,
+                format!("{topic} has {count} partitions, so partition {partition} does not exist"),
+            ));
+        }
+        let topic = metadata.id;
+        Ok(LogId { topic, partition })
     }
 
     /// Advances the log start offset to `before`, or to the high watermark if `None`. Returns the

@@ -295,3 +295,17 @@ async fn records_can_be_read_as_a_stream() {
     let next = consumer.into_stream().next().await.unwrap().unwrap();
     assert_eq!(next.offset, Offset(10));
 }
+
+#[tokio::test]
+async fn a_log_id_is_found_by_topic_name() {
+    let broker = FakeBroker::start(2);
+    let client = broker.client().await;
+    assert_eq!(client.log_id(TOPIC, PartitionId(1)).await, Ok(log(1)));
+    for (topic, partition) in [(TOPIC, 2), ("nowhere", 0)] {
+        let found = client.log_id(topic, PartitionId(partition)).await;
+        assert_eq!(
+            found.unwrap_err().code(),
+            ErrorCode::UnknownTopicOrPartition
+        );
+    }
+}

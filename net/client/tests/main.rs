@@ -8,4 +8,5 @@ mod fake;
 mod glommio;
 mod group;
 mod produce;
+mod readme;
 mod silence;

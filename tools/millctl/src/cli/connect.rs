@@ -1,6 +1,7 @@
 //! Connects `millctl` to a broker, verifies its certificate, and maps client errors to exit codes.
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use millrace_model::text::{hex, unhex};
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::exit::{Exit, Failure};
+use super::output::note;
 use super::time::parse_seconds;
 use super::trust::Pins;
 
@@ -27,6 +29,12 @@ const CA_VARIABLE: &str = "MILLRACE_CA";
 /// Timeout for checking whether an unresponsive address accepts TCP connections.
 const TCP_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// Time for which a connection is attempted again, because the broker may be starting.
+const STARTUP_WAIT: Duration = Duration::from_secs(5);
+
+/// Delay between those attempts.
+const STARTUP_BACKOFF: Duration = Duration::from_millis(100);
+
 /// Ports that are often mistaken for the native protocol's, with their descriptions.
 const OTHER_PORTS: [(u16, &str); 2] = [(9092, "the Kafka port"), (9645, "the HTTP port")];
 
@@ -37,7 +45,8 @@ pub struct BrokerOptions {
     /// The broker, as host:port. The default port is 9644.
     ///
     /// For a cluster, give a comma-separated list. The first broker that responds is used to
-    /// discover the others.
+    /// discover the others. If none responds, millctl keeps trying for 5 seconds, or for a shorter
+    /// --timeout, because a broker may be starting.
     #[arg(long, global = true, value_name = "ADDR[,..]", env = BROKER_VARIABLE)]
     #[arg(default_value = "127.0.0.1:9644")]
     broker: String,
@@ -118,10 +127,29 @@ impl BrokerOptions {
         options.request_timeout = Duration::from_secs(self.timeout);
         options.connect_timeout = options.connect_timeout.min(options.request_timeout);
         let pins = self.pins();
-        let client = Client::connect_to(&self.broker, options).await;
+        let client = self.connect_during_startup(options).await;
         let client = client.map_err(|error| self.connection_failure(&error))?;
         pins.report_changes();
         Ok(client)
+    }
+
+    async fn connect_during_startup(&self, options: ConnectOptions) -> Result<Client, ClientError> {
+        let wait = STARTUP_WAIT.min(options.request_timeout);
+        let deadline = Instant::now() + wait;
+        let mut should_report = io::stderr().is_terminal();
+        loop {
+            match Client::connect_to(&self.broker, options.clone()).await {
+                Err(ClientError::Connect { .. }) if Instant::now() < deadline => {}
+                result => return result,
+            }
+            if std::mem::take(&mut should_report) {
+                note(&format!(
+                    "waiting up to {wait:?} for a broker at {}",
+                    self.broker
+                ));
+            }
+            tokio::time::sleep(STARTUP_BACKOFF).await;
+        }
     }
 
     /// Returns the user's credentials, if any are configured.

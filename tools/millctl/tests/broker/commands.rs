@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::Stdio;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -456,6 +457,20 @@ fn no_response_and_a_changed_certificate_are_connection_errors() {
         error.contains("The address comes from MILLRACE_BROKER"),
         "{error}"
     );
+}
+
+#[test]
+fn a_command_waits_for_a_broker_that_is_starting() {
+    let mut broker = TestBroker::start();
+    broker.ok(&["topic", "create", "t"], b"");
+    broker.ok(&["produce", "t"], b"a\n");
+    broker.kill();
+    let mut command = broker.millctl(&["consume", "t"]);
+    let command = command.stdout(Stdio::piped()).spawn().unwrap();
+    // The command's first attempt finds the port closed.
+    std::thread::sleep(Duration::from_millis(600));
+    broker.restart();
+    assert_eq!(command.wait_with_output().unwrap().stdout, b"a\n");
 }
 
 #[test]
