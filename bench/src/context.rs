@@ -124,9 +124,13 @@ impl Run {
         interrupt::set_measuring(false);
         let is_broken = results.lost.broken_at.is_some();
         let mut wall = self.context.window.wall(select_track(&results).until);
+        let ran = ended.saturating_sub(self.context.window.from);
+        if self.context.window.to.is_none() && *self.context.abandoned.borrow() {
+            // The run ended in a stall, which is part of its time.
+            wall = wall.max(ran);
+        }
         if interrupt::is_signalled() || is_broken && self.context.load.rate.is_none() {
             // The run may have ended early. A broken open loop keeps its scheduled length.
-            let ran = ended.saturating_sub(self.context.window.from);
             wall = wall.min(ran).max(select_track(&results).until);
         }
         if interrupt::is_signalled() {

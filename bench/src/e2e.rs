@@ -53,6 +53,13 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measurements,
     if unread {
         results.lost.undelivered = unconsumed_records(&results, load);
     }
+    let readers = (load.consumers() / load.total_partitions()).max(1);
+    let ran = run
+        .context
+        .clock
+        .now()
+        .saturating_sub(run.context.window.from);
+    results.record_unconsumed(readers as u64, ran);
     let mut measured = run.end(results, |results| &results.acked).await;
     clean_up(target, &topics, &mut measured).await;
     Ok(measured)

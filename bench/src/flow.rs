@@ -102,7 +102,7 @@ impl Flow {
     }
 
     /// Handles the acknowledgement of the oldest batch in flight on a lane. Returns the number of
-    /// its records in the measurement window, or `None` if no batch was in flight.
+    /// records that it adds to the throughput, or `None` if no batch was in flight.
     pub fn handle_response(&mut self, lane: usize, now: Duration, code: ErrorCode) -> Option<u64> {
         let batch = self.take(lane)?;
         if code != ErrorCode::None {
@@ -161,7 +161,7 @@ impl Flow {
         now: Duration,
         latency: impl Fn(Duration) -> Option<Duration>,
     ) -> u64 {
-        let (from, mut measured_records) = (self.window.from, 0);
+        let from = self.window.from;
         let track = &mut self.results.acked;
         if self.window.contains(now) {
             track.arrived += u64::from(batch.records);
@@ -169,11 +169,13 @@ impl Flow {
         for (due, records, bytes) in group_by_schedule(batch) {
             if self.window.contains(due) {
                 track.count(due - from, records, bytes, latency(due));
-                track.until = track.until.max(now.saturating_sub(from));
-                measured_records += records;
             }
         }
-        measured_records
+        let Some(time) = now.checked_sub(from) else {
+            return 0;
+        };
+        track.complete(time, batch.records.into(), batch.bytes);
+        batch.records.into()
     }
 
     fn record_lost(&mut self, record_loss: impl Fn(&mut ClientResults, Duration)) {
@@ -291,7 +293,7 @@ mod tests {
         flow.send_next().unwrap();
         assert_eq!(
             flow.handle_response(0, 210 * MILLI, ErrorCode::None),
-            Some(5)
+            Some(10)
         );
         let acked = flow.into_results().acked;
         assert_eq!((acked.latencies.count(), acked.bytes), (5, 500));

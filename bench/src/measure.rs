@@ -1,5 +1,8 @@
 //! Client-side counters and latencies, in total and per second. All values are summed across
 //! clients; histograms are merged, never averaged.
+//!
+//! **Invariant:** throughput is counted when records complete, even if they were scheduled during the
+//! warm-up. Latency belongs to the time at which they were scheduled.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -121,10 +124,11 @@ impl Latencies {
 /// The measurements of one time interval.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Bucket {
-    /// Number of records in the interval.
+    /// Number of records that completed in the interval.
     pub records: u64,
     /// Value bytes of those records.
     pub bytes: u64,
+    /// The latencies of the records that were scheduled in the interval.
     #[serde(with = "crate::hlog")]
     pub(crate) latencies: Histogram<u32>,
     max: u64,
@@ -207,6 +211,30 @@ impl Series {
         &self.buckets
     }
 
+    /// Returns the start, the length and the contents of each interval until `end`, including empty
+    /// intervals. A short remainder is added to the last one, because it has no meaningful rate.
+    pub(crate) fn intervals(&self, end: Duration) -> Vec<(Duration, Duration, Bucket)> {
+        if self.buckets.is_empty() {
+            return Vec::new();
+        }
+        let mut series = self.clone();
+        series.at(end);
+        let width = series.width;
+        let mut intervals: Vec<(Duration, Duration, Bucket)> = Vec::new();
+        for (index, bucket) in (0..).zip(series.buckets) {
+            let start = width * index;
+            let length = end.saturating_sub(start).min(width);
+            match intervals.last_mut() {
+                Some((_, last_length, last)) if length < width / 2 => {
+                    *last_length += length;
+                    last.merge(&bucket);
+                }
+                _ => intervals.push((start, length, bucket)),
+            }
+        }
+        intervals
+    }
+
     /// Returns the bucket for a time relative to the start of the measurement.
     fn at(&mut self, time: Duration) -> &mut Bucket {
         while self.index(time) >= MAX_BUCKETS {
@@ -233,7 +261,8 @@ impl Series {
         self.buckets = pairs.collect();
     }
 
-    fn merge(&mut self, other: &Self) {
+    /// Gives both series the same width, and returns that copy of `other`.
+    fn align(&mut self, other: &Self) -> Self {
         let mut other = other.clone();
         while self.width < other.width {
             self.coarsen();
@@ -241,6 +270,11 @@ impl Series {
         while other.width < self.width {
             other.coarsen();
         }
+        other
+    }
+
+    fn merge(&mut self, other: &Self) {
+        let other = self.align(other);
         if self.buckets.len() < other.buckets.len() {
             self.buckets
                 .resize_with(other.buckets.len(), Bucket::default);
@@ -256,30 +290,44 @@ impl Series {
 pub struct Track {
     /// Latency from the send (or scheduled) time to that point.
     pub latencies: Latencies,
-    /// The same measurements per second.
+    /// Throughput and latency per second.
     pub series: Series,
-    /// Number of records.
+    /// Number of records that were scheduled in the measurement window.
     pub records: u64,
     /// Value bytes of those records.
     pub bytes: u64,
     /// Arrival time of the last record, relative to the start of the measurement.
     pub until: Duration,
     /// Records that arrived during the measurement window, regardless of their scheduled time.
-    /// Gives the achieved rate when the requested rate is too high.
     pub arrived: u64,
 }
 
 impl Track {
-    /// Counts records at `time`, relative to the start of the measurement. The latency is recorded
-    /// once because they arrived as one batch.
-    pub fn count(&mut self, time: Duration, records: u64, bytes: u64, latency: Option<Duration>) {
-        self.records += records;
-        self.bytes += bytes;
+    /// Counts the throughput of records that arrived at `time`, relative to the start of the
+    /// measurement.
+    pub fn complete(&mut self, time: Duration, records: u64, bytes: u64) {
         let bucket = self.series.at(time);
         bucket.records += records;
         bucket.bytes += bytes;
+        self.until = self.until.max(time);
+    }
+
+    /// Returns the records and the bytes that arrived since the start of the measurement.
+    #[must_use]
+    pub fn completed(&self) -> (u64, u64) {
+        let buckets = self.series.buckets.iter();
+        buckets.fold((0, 0), |(records, bytes), bucket| {
+            (records + bucket.records, bytes + bucket.bytes)
+        })
+    }
+
+    /// Counts arrived records that were scheduled at `time`, relative to the start of the
+    /// measurement. The latency is recorded once because they arrived as one batch.
+    pub fn count(&mut self, time: Duration, records: u64, bytes: u64, latency: Option<Duration>) {
+        self.records += records;
+        self.bytes += bytes;
         if let Some(latency) = latency {
-            bucket.record(latency, 1);
+            self.series.at(time).record(latency, 1);
             self.latencies.record(latency);
         }
     }
@@ -384,6 +432,28 @@ impl ClientResults {
         }
     }
 
+    /// Gives the records that had not reached their `readers` at `now` an end-to-end latency, so that
+    /// a stall at the end of a run is not omitted.
+    ///
+    /// Only the interval in which such a record was scheduled is known, so its latency is the time
+    /// since the end of that interval.
+    pub(crate) fn record_unconsumed(&mut self, readers: u64, now: Duration) {
+        let lost = &self.lost;
+        if lost.broken_at.is_some() || lost.unanswered + lost.unsent + lost.undelivered == 0 {
+            return;
+        }
+        let scheduled = self.delivered.series.align(&self.acked.series);
+        for (index, bucket) in (0..).zip(&scheduled.buckets) {
+            let start = scheduled.width * index;
+            let consumed = self.delivered.series.at(start).latencies.len();
+            let samples = (bucket.latencies.len() * readers).saturating_sub(consumed);
+            let waited = now.saturating_sub(start + scheduled.width);
+            if samples > 0 && !waited.is_zero() {
+                self.delivered.record_overdue(start, waited, samples);
+            }
+        }
+    }
+
     /// Counts an error.
     pub fn error(&mut self, reason: impl fmt::Display) {
         *self.errors.entry(reason.to_string()).or_default() += 1;
@@ -410,6 +480,50 @@ mod tests {
     use super::*;
 
     const MILLI: Duration = Duration::from_millis(1);
+
+    /// Counts records that arrive within the second in which they were scheduled.
+    fn count(track: &mut Track, time: Duration, records: u64, latency: Option<Duration>) {
+        track.count(time, records, 10 * records, latency);
+        track.complete(time, records, 10 * records);
+    }
+
+    #[test]
+    fn intervals_cover_the_whole_run_without_a_short_remainder() {
+        let mut track = Track::default();
+        assert!(track.series.intervals(1000 * MILLI).is_empty());
+        count(&mut track, MILLI, 5, None);
+        let intervals = |track: &Track, end: u32| -> Vec<_> {
+            let intervals = track.series.intervals(end * MILLI).into_iter();
+            intervals
+                .map(|(_, length, bucket)| (length.as_millis(), bucket.records))
+                .collect()
+        };
+        assert_eq!(intervals(&track, 100), [(100, 5)]);
+        assert_eq!(intervals(&track, 2000), [(1000, 5), (1000, 0)]);
+        count(&mut track, 2001 * MILLI, 7, None);
+        assert_eq!(intervals(&track, 2001), [(1000, 5), (1001, 7)]);
+        assert_eq!(intervals(&track, 2600), [(1000, 5), (1000, 0), (600, 7)]);
+    }
+
+    #[test]
+    fn unconsumed_records_count_their_wait() {
+        let mut results = ClientResults::default();
+        for second in 0..4 {
+            count(&mut results.acked, second * 1000 * MILLI, 1, Some(MILLI));
+        }
+        for second in [0, 0, 1] {
+            let time = second * 1000 * MILLI;
+            count(&mut results.delivered, time, 1, Some(MILLI));
+        }
+        results.record_unconsumed(2, 9000 * MILLI);
+        assert_eq!(results.delivered.latencies.count(), 3, "nothing is lost");
+        results.lost.undelivered = 5;
+        results.record_unconsumed(2, 9000 * MILLI);
+        let delivered = &results.delivered;
+        assert_eq!((delivered.latencies.count(), delivered.records), (8, 3));
+        let maxima = delivered.series.buckets().iter().filter_map(Bucket::max);
+        assert!(maxima.eq([1, 7000, 6000, 5000].map(|millis| millis * MILLI)));
+    }
 
     #[test]
     fn clients_are_merged_not_averaged() {
@@ -454,10 +568,10 @@ mod tests {
     #[test]
     fn each_second_has_its_own_records_and_latencies() {
         let mut track = Track::default();
-        track.count(Duration::from_millis(999), 2, 20, Some(MILLI));
-        track.count(Duration::from_millis(1000), 3, 30, Some(4 * MILLI));
-        track.count(Duration::from_millis(1999), 3, 30, Some(8 * MILLI));
-        track.count(Duration::from_millis(3500), 1, 10, None);
+        count(&mut track, Duration::from_millis(999), 2, Some(MILLI));
+        count(&mut track, Duration::from_millis(1000), 3, Some(4 * MILLI));
+        count(&mut track, Duration::from_millis(1999), 3, Some(8 * MILLI));
+        count(&mut track, Duration::from_millis(3500), 1, None);
         let buckets = track.series.buckets();
         let records: Vec<u64> = buckets.iter().map(|bucket| bucket.records).collect();
         assert_eq!(records, [2, 6, 0, 1]);
@@ -476,14 +590,14 @@ mod tests {
     fn a_long_run_has_longer_buckets_and_loses_nothing() {
         let mut long = Track::default();
         for second in 0..2_000 {
-            long.count(Duration::from_secs(second), 1, 10, Some(MILLI));
+            count(&mut long, Duration::from_secs(second), 1, Some(MILLI));
         }
         assert_eq!(long.series.width(), Duration::from_secs(4));
         assert_eq!(long.series.buckets().len(), 500);
         assert!(long.series.buckets().iter().all(|b| b.records == 4));
 
         let mut short = Track::default();
-        short.count(Duration::from_secs(5), 7, 70, Some(9 * MILLI));
+        count(&mut short, Duration::from_secs(5), 7, Some(9 * MILLI));
         short.merge(&long);
         assert_eq!(short.series.width(), Duration::from_secs(4));
         assert_eq!(short.series.buckets()[1].records, 11);

@@ -198,10 +198,10 @@ impl Shared {
     }
 
     /// Counts a completed batch and wakes the sender. Fails if no batch was in flight.
-    fn release_slot(&self, measured_records: Option<u64>) -> Result<(), BenchError> {
-        let measured_records = measured_records
+    fn release_slot(&self, completed: Option<u64>) -> Result<(), BenchError> {
+        let completed = completed
             .ok_or_else(|| protocol_error("received an acknowledgement with no batch in flight"))?;
-        self.live.add_acked(measured_records);
+        self.live.add_acked(completed);
         self.slot_freed.notify_one();
         Ok(())
     }
@@ -337,8 +337,8 @@ impl SendTask {
             }
             sender.send(batch).await?;
             if !self.expects_acks {
-                let measured_records = shared.flow().complete_without_ack(lane, shared.clock.now());
-                shared.release_slot(measured_records)?;
+                let completed = shared.flow().complete_without_ack(lane, shared.clock.now());
+                shared.release_slot(completed)?;
             }
         }
         for (sender, _) in &mut self.lanes {
@@ -382,14 +382,14 @@ async fn receive_responses(
     shared: Arc<Shared>,
 ) -> Result<(), BenchError> {
     while let Some(code) = acks.next().await? {
-        let measured_records = {
+        let completed = {
             let (mut flow, now) = (shared.flow(), shared.clock.now());
             shared
                 .live
                 .record_latency(now.saturating_sub(flow.oldest_due(lane).unwrap_or(now)));
             flow.handle_response(lane, now, code)
         };
-        shared.release_slot(measured_records)?;
+        shared.release_slot(completed)?;
     }
     match shared.flow().in_flight_on(lane) {
         0 => Ok(()),

@@ -12,7 +12,7 @@ use crate::window::{Clock, Window};
 /// The redraw interval.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Records measured so far, across all clients.
+/// Records that have completed since the warm-up, across all clients.
 #[derive(Debug, Default)]
 pub(crate) struct LiveCounters {
     acked: AtomicU64,

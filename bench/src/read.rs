@@ -202,15 +202,13 @@ impl Counter<'_> {
         let records = batch.records();
         let size = self.context.load.record_size;
         let track = &mut results.delivered;
-        let mut measured_records = 0;
+        let (mut completed_records, mut completed_bytes) = (0, 0);
         let mut count = |due: Duration, records, bytes, latency| {
+            completed_records += records;
+            completed_bytes += bytes;
             if self.context.window.contains(due) {
                 let since = due - self.context.window.from;
                 track.count(since, records, bytes, latency);
-                track.until = track
-                    .until
-                    .max(now.saturating_sub(self.context.window.from));
-                measured_records += records;
             }
         };
         match self.inspection {
@@ -248,7 +246,10 @@ impl Counter<'_> {
                 ControlFlow::Continue(())
             })?,
         }
-        self.context.live.add_delivered(measured_records);
+        if let Some(time) = now.checked_sub(self.context.window.from) {
+            track.complete(time, completed_records, completed_bytes);
+            self.context.live.add_delivered(completed_records);
+        }
         Ok(())
     }
 }

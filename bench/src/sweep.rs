@@ -48,7 +48,7 @@ pub async fn run(kind: Kind, load: &Load) -> Result<Report, BenchError> {
         );
         let point = SweepPoint {
             rate: report.target_rate.unwrap_or_default(),
-            records_per_second: report.overload_rate().unwrap_or(report.records_per_second),
+            records_per_second: report.records_per_second,
             p50_us: report.latency().map(|latency| latency.p50_us),
             p99_us: report.latency().map(|latency| latency.p99_us),
             p99_9_us: report.latency().map(|latency| latency.p99_9_us),

@@ -76,7 +76,7 @@ fn a_broker_crash_is_reported_with_partial_results() {
     let mut sink = start_sink("--delay 20ms");
     let address = sink.kafka();
     let line = format!(
-        "produce --kafka {address} --rate 200 --in-flight 2 --duration 30s --warm-up 100ms --progress 100ms"
+        "produce --kafka {address} --rate 200 --in-flight 2 --duration 30s --warm-up 0s --progress 100ms"
     );
     let mut load = bench(&line);
     let load = load.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();

@@ -180,6 +180,32 @@ fn an_open_loop_measures_a_one_second_stall() {
     assert!(results.lost.is_none() && results.errors.is_empty());
 }
 
+fn records_per_second(results: &ClientResults) -> Vec<u64> {
+    let buckets = results.acked.series.buckets().iter();
+    buckets.map(|bucket| bucket.records).collect()
+}
+
+#[test]
+fn a_stall_has_no_throughput_and_its_latency_stays_at_the_scheduled_time() {
+    for line in [OPEN, "produce --duration 10s --warm-up 1s"] {
+        let results = measure(&load(line), Server::new(MILLI * 3 / 7, STALL));
+        let records = records_per_second(&results);
+        assert!(records[3] <= 1 && records[4] > 1_900, "{line}: {records:?}");
+        let buckets = results.acked.series.buckets();
+        assert!(buckets[2].max().max(buckets[3].max()) >= Some(1000 * MILLI));
+        assert!(buckets[4].max() < Some(600 * MILLI));
+    }
+}
+
+#[test]
+fn under_overload_every_second_has_the_capacity_of_the_server() {
+    let load = load("produce --rate 4000 --duration 3s --warm-up 2s --in-flight 16");
+    let results = measure(&load, Server::new(MILLI / 2, None));
+    // The first two seconds are spent on the backlog of the warm-up.
+    assert_eq!(records_per_second(&results)[..8], [2_000; 8]);
+    assert_eq!(results.acked.records, 12_000);
+}
+
 #[test]
 fn latency_includes_the_wait_for_an_in_flight_slot() {
     let serial_load = load(&OPEN.replace("--in-flight 16", "--in-flight 1"));

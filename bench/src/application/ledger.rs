@@ -189,8 +189,8 @@ impl Ledger {
         };
         for index in 0..self.accounts.len() {
             let mut account = self.account(index);
-            account.status.acked = account.results.acked.records;
-            account.status.delivered = account.results.delivered.records;
+            account.status.acked = account.results.acked.completed().0;
+            account.status.delivered = account.results.delivered.completed().0;
             sum.add(&account.status);
             account.status.slowest = Duration::ZERO;
         }
@@ -277,13 +277,15 @@ impl Pending {
         {
             results.acked.arrived += if is_in_window { records } else { 0 };
             status.all_acked += records;
+            if let Some(time) = now.checked_sub(from) {
+                results.acked.complete(time, records, bytes);
+            }
             if let Some(time) = due.checked_sub(from) {
                 let latency = (plan.acks != AcksOption::None).then(|| now.saturating_sub(due));
                 if plan.rate.is_some() {
                     results.send_delay.record_n(send_delay, records);
                 }
                 results.acked.count_each(time, records, bytes, latency);
-                results.acked.until = results.acked.until.max(now.saturating_sub(from));
                 status.slowest = status.slowest.max(latency.unwrap_or_default());
             }
         }
@@ -375,6 +377,7 @@ impl Member {
             status,
         } = &mut *self.account();
         let previous_position = self.record_position(partition, next);
+        let (mut completed, mut bytes) = (0, 0);
         for (offset, value) in records {
             let is_own = value.get(STAMP_LEN..MARK_LEN) == Some(&plan.id.to_le_bytes()[..]);
             let due = stamp_of(value).filter(|_| is_own);
@@ -382,6 +385,8 @@ impl Member {
                 events.redelivered += u64::from(due.unwrap_or(now) >= plan.window.from);
             } else if is_own || plan.producers == 0 {
                 status.all_delivered += 1;
+                completed += 1;
+                bytes += value.len() as u64;
                 if let Some(time) = due.unwrap_or(now).checked_sub(plan.window.from) {
                     results.delivered.count(
                         time,
@@ -389,12 +394,11 @@ impl Member {
                         value.len() as u64,
                         due.map(|due| now.saturating_sub(due)),
                     );
-                    results.delivered.until = results
-                        .delivered
-                        .until
-                        .max(now.saturating_sub(plan.window.from));
                 }
             }
+        }
+        if let Some(time) = now.checked_sub(plan.window.from).filter(|_| completed > 0) {
+            results.delivered.complete(time, completed, bytes);
         }
     }
 }

@@ -170,6 +170,7 @@ impl Run<'_> {
             phases.advance(clock.now(), &status);
         }
         drop(progress);
+        let ran = clock.now().saturating_sub(window.from);
 
         let (usage, stages) = match clock.now() >= window.from {
             true => (metering.end().await, observation.end().await),
@@ -184,6 +185,7 @@ impl Run<'_> {
             events,
             ..
         } = outcome;
+        results.record_unconsumed(plan.groups as u64, ran);
         self.check_brokers(&brokers, &mut results).await;
         phases
             .failure

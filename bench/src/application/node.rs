@@ -55,7 +55,7 @@ impl Membership {
 /// The progress of one or more nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Status {
-    /// Measured records.
+    /// Records that have completed since the warm-up.
     pub(super) acked: u64,
     pub(super) delivered: u64,
     /// Records including the warm-up.

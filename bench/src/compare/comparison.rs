@@ -35,7 +35,7 @@ const FIGURES: [(&str, Unit, Reader); 6] = [
         Some(run.end_to_end_latency.as_ref()?.p99_us)
     }),
     ("CPU per record", Unit::Microseconds, |run| {
-        Some(1e6 * run.usage.broker?.cpu_seconds / run.records as f64)
+        Some(1e6 * run.usage.broker?.cpu_seconds / run.completed_records() as f64)
     }),
 ];
 

@@ -257,17 +257,29 @@ fn percentile_points(count: u64, steps: &[Step]) -> Vec<(f64, f64)> {
 }
 
 fn throughput(reports: &[Report]) -> Chart {
-    let lines = reports.iter().enumerate().map(|(colour, report)| Line {
-        name: match reports.len() {
-            1 => "value bytes".to_owned(),
-            _ => report.label.clone(),
-        },
-        colour,
-        stroke: Stroke::Solid,
-        points: over_time(report, |point| {
-            Some(point.bytes as f64 / 1e6 / point.seconds)
-        }),
-    });
+    let rate =
+        |point: &Point| (point.seconds > 0.0).then(|| point.bytes as f64 / 1e6 / point.seconds);
+    let mut lines = Vec::new();
+    for (number, report) in reports.iter().enumerate() {
+        let kinds = [
+            ("produced", &report.ack_series, Stroke::Solid),
+            ("consumed", &report.delivered_series, Stroke::Dashed),
+        ];
+        for (kind, (title, series, stroke)) in kinds.into_iter().enumerate() {
+            let (name, colour) = match reports.len() {
+                1 => (title.to_owned(), kind),
+                _ => (format!("{}: {title}", report.label), number),
+            };
+            if !series.is_empty() {
+                lines.push(Line {
+                    name,
+                    colour,
+                    stroke,
+                    points: over_time(series, rate),
+                });
+            }
+        }
+    }
     Chart {
         x: TIME,
         y: Axis {
@@ -275,7 +287,7 @@ fn throughput(reports: &[Report]) -> Chart {
             scale: Scale::Linear,
             label: short,
         },
-        lines: lines.collect(),
+        lines,
     }
 }
 
@@ -295,7 +307,7 @@ fn latency(reports: &[Report]) -> Chart {
                 1 => (title.to_owned(), kind),
                 _ => (format!("{}: {title}", report.label), number),
             };
-            let points = over_time(report, figure);
+            let points = over_time(report.series(), figure);
             if !points.is_empty() {
                 lines.push(Line {
                     name,
@@ -311,7 +323,10 @@ fn latency(reports: &[Report]) -> Chart {
         }
     }
     Chart {
-        x: TIME,
+        x: Axis {
+            title: "scheduled time, in seconds since the measurement began",
+            ..TIME
+        },
         y: LATENCY,
         lines,
     }
@@ -377,8 +392,8 @@ fn cpu_usage(reports: &[Report]) -> Chart {
 }
 
 /// Returns one value per interval, placed at the interval's midpoint.
-fn over_time(report: &Report, figure: impl Fn(&Point) -> Option<f64>) -> Vec<(f64, f64)> {
-    let points = report.series().iter();
+fn over_time(series: &[Point], figure: impl Fn(&Point) -> Option<f64>) -> Vec<(f64, f64)> {
+    let points = series.iter();
     points
         .filter_map(|point| Some((point.at + point.seconds / 2.0, figure(point)?)))
         .collect()

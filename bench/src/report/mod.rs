@@ -57,17 +57,16 @@ pub struct Report {
     /// Requested records per second in an open loop.
     pub target_rate: Option<u32>,
     /// Records per second acknowledged during an open loop's measurement window, regardless of
-    /// their scheduled time. If the rate is too high, the measured records wait behind a backlog
-    /// from the warm-up.
+    /// their scheduled time. Unlike `records_per_second`, it excludes the wait for overdue records.
     #[serde(default)]
     pub achieved_rate: Option<f64>,
     /// Wall time of the measurement, in seconds.
     pub seconds: f64,
-    /// Records acknowledged (or read) in that time.
+    /// Records that were scheduled after the warm-up, and acknowledged (or read).
     pub records: u64,
     /// Value bytes of those records.
     pub bytes: u64,
-    /// Records per second of wall time.
+    /// Records that completed per second of wall time, including any backlog of the warm-up.
     pub records_per_second: f64,
     /// Value throughput in MB/s (1,000,000 bytes) of wall time.
     pub megabytes_per_second: f64,
@@ -108,9 +107,9 @@ pub struct Report {
     /// The machine's limits and how close the run came, with `--limits`.
     #[serde(default)]
     pub limits: Option<LimitComparison>,
-    /// Acknowledgements per second, bucketed by scheduled time.
+    /// Acknowledgements per second.
     pub ack_series: Vec<Point>,
-    /// Deliveries per second, bucketed by scheduled time, or by read time in `consume`.
+    /// Deliveries per second.
     pub delivered_series: Vec<Point>,
     /// CPU and memory usage.
     pub usage: Usage,
@@ -136,26 +135,29 @@ pub struct Report {
     pub errors: BTreeMap<String, u64>,
 }
 
-/// Produce or consume throughput over the wall time of the measurement.
+/// Produce or consume throughput over the wall time of the measurement, or until the last record
+/// if that arrived later.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Throughput {
-    /// Number of records.
+    /// Number of records that were scheduled after the warm-up.
     pub records: u64,
     /// Value bytes of those records.
     pub bytes: u64,
-    /// Records per second.
+    /// Records that completed per second.
     pub records_per_second: f64,
     /// Value throughput in MB/s (1,000,000 bytes).
     pub megabytes_per_second: f64,
 }
 
 impl Throughput {
-    fn new(track: &Track, seconds: f64) -> Option<Self> {
-        (track.records > 0).then(|| Self {
+    fn new(track: &Track, wall: Duration) -> Option<Self> {
+        let (records, bytes) = track.completed();
+        let seconds = wall.max(track.until).as_secs_f64();
+        (records > 0).then(|| Self {
             records: track.records,
             bytes: track.bytes,
-            records_per_second: per_second(track.records as f64, seconds),
-            megabytes_per_second: per_second(track.bytes as f64 / 1e6, seconds),
+            records_per_second: per_second(records as f64, seconds),
+            megabytes_per_second: per_second(bytes as f64 / 1e6, seconds),
         })
     }
 }
@@ -183,6 +185,7 @@ impl Report {
             Kind::Produce | Kind::E2e | Kind::Mixed => &results.acked,
             Kind::Consume => &results.delivered,
         };
+        let (completed_records, completed_bytes) = track.completed();
         let summary = |latencies: &Latencies| (latencies.count() > 0).then(|| latencies.into());
         let is_paced = mode != Kind::Consume || load.start(mode) == StartFrom::Tail;
         let target_rate = load.rate().filter(|_| is_paced).map(Into::into);
@@ -195,11 +198,11 @@ impl Report {
             .as_ref()
             .map_or(window, |activity| activity.window_seconds);
         let achieved = match mode {
-            Kind::Consume => per_second(track.records as f64, seconds),
+            Kind::Consume => per_second(completed_records as f64, seconds),
             _ => per_second(results.acked.arrived as f64, window),
         };
         let achieved = target_rate.map(|_: u32| achieved);
-        let gigabytes = track.bytes as f64 / 1e9;
+        let gigabytes = completed_bytes as f64 / 1e9;
         let per_gigabyte = |broker: crate::usage::BrokerUsage| broker.cpu_seconds / gigabytes;
         let described = load.describe();
         Self {
@@ -219,14 +222,14 @@ impl Report {
             seconds,
             records: track.records,
             bytes: track.bytes,
-            records_per_second: per_second(track.records as f64, seconds),
-            megabytes_per_second: per_second(track.bytes as f64 / 1e6, seconds),
+            records_per_second: per_second(completed_records as f64, seconds),
+            megabytes_per_second: per_second(completed_bytes as f64 / 1e6, seconds),
             ack_latency: summary(&results.acked.latencies),
             end_to_end_latency: summary(&results.delivered.latencies),
             send_delay: summary(&results.send_delay),
             generator_pause_us: Some(as_micros(results.generator_pause)),
-            produced: Throughput::new(&results.acked, seconds),
-            consumed: Throughput::new(&results.delivered, seconds),
+            produced: Throughput::new(&results.acked, *wall),
+            consumed: Throughput::new(&results.delivered, *wall),
             lost: results.lost,
             ramp: None,
             sweep: Vec::new(),
@@ -238,10 +241,13 @@ impl Report {
                 delivered: results.delivered.series.clone(),
             }),
             limits: None,
-            ack_series: points(&results.acked.series, *wall),
-            delivered_series: points(&results.delivered.series, *wall),
+            ack_series: points(&results.acked, *wall),
+            delivered_series: points(&results.delivered, *wall),
             usage: usage.clone(),
-            broker_cpu_seconds_per_gb: usage.broker.filter(|_| track.bytes > 0).map(per_gigabyte),
+            broker_cpu_seconds_per_gb: usage
+                .broker
+                .filter(|_| completed_bytes > 0)
+                .map(per_gigabyte),
             broker: stages.as_ref().map(Breakdown::from),
             broker_settings: broker_settings.clone(),
             load: described,
@@ -254,6 +260,15 @@ impl Report {
                 .map_or(0, |time| time.as_secs()),
             errors: results.errors.clone(),
         }
+    }
+
+    /// Returns the number of records that completed in the wall time, which the CPU times cover.
+    pub(crate) fn completed_records(&self) -> u64 {
+        let series = match self.mode {
+            Kind::Produce | Kind::E2e | Kind::Mixed => &self.ack_series,
+            Kind::Consume => &self.delivered_series,
+        };
+        series.iter().map(|point| point.records).sum()
     }
 
     /// Returns the headline latency: end-to-end if measured, otherwise acknowledgement.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::measure::{Latencies, Series, Step};
+use crate::measure::{Latencies, Step, Track};
 
 /// Distribution steps per halving of the distance to 100 %, enough for a smooth line.
 const STEPS_PER_HALF: u32 = 8;
@@ -41,13 +41,13 @@ pub struct Summary {
 pub struct Point {
     /// Seconds from the start of the measurement.
     pub at: f64,
-    /// Length of the interval in seconds. The last one may be shorter.
+    /// Length of the interval in seconds. The last one may be shorter or longer.
     pub seconds: f64,
-    /// Number of records in the interval.
+    /// Number of records that completed in the interval.
     pub records: u64,
     /// Value bytes of those records.
     pub bytes: u64,
-    /// The median latency, if any was measured.
+    /// The median latency of the records that were scheduled in the interval, if any was measured.
     pub p50_us: Option<f64>,
     /// The 99th percentile.
     pub p99_us: Option<f64>,
@@ -85,25 +85,16 @@ impl From<&Latencies> for Summary {
     }
 }
 
-pub(super) fn points(series: &Series, wall: Duration) -> Vec<Point> {
-    let width = series.width().as_secs_f64();
-    let buckets = series.buckets().iter().enumerate();
-    let points = buckets.map(|(index, bucket)| {
-        let at = index as f64 * width;
-        let remaining = wall.as_secs_f64() - at;
-        Point {
-            at,
-            seconds: if remaining > 0.0 {
-                remaining.min(width)
-            } else {
-                width
-            },
-            records: bucket.records,
-            bytes: bucket.bytes,
-            p50_us: bucket.quantile(0.5).map(as_micros),
-            p99_us: bucket.quantile(0.99).map(as_micros),
-            max_us: bucket.max().map(as_micros),
-        }
+pub(super) fn points(track: &Track, wall: Duration) -> Vec<Point> {
+    let intervals = track.series.intervals(wall.max(track.until)).into_iter();
+    let points = intervals.map(|(start, length, bucket)| Point {
+        at: start.as_secs_f64(),
+        seconds: length.as_secs_f64(),
+        records: bucket.records,
+        bytes: bucket.bytes,
+        p50_us: bucket.quantile(0.5).map(as_micros),
+        p99_us: bucket.quantile(0.99).map(as_micros),
+        max_us: bucket.max().map(as_micros),
     });
     points.collect()
 }

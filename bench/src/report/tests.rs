@@ -25,6 +25,7 @@ pub(crate) fn measured() -> Measurements {
         let due = Duration::from_millis(batch);
         let latency = Duration::from_micros(1 + batch);
         results.acked.count(due, 10, 1_000, Some(latency));
+        results.acked.complete(due, 10, 1_000);
     }
     let usage = Usage {
         seconds: 3.5,
@@ -131,7 +132,34 @@ fn the_verdict_and_its_message_use_the_same_rate() {
         report.caveats()[0].ends_with("achieved 10000 records/s, 80 %"),
         "{report}"
     );
-    assert_eq!(report.overload_rate(), None);
+}
+
+#[test]
+fn the_backlog_of_the_warm_up_counts_as_throughput() {
+    let mut measured = measured();
+    let acked = &mut measured.results.acked;
+    acked.complete(Duration::ZERO, 35_000, 3_500_000);
+    let report = Report::new(Kind::Produce, &load(&["produce"]), &measured);
+    assert_eq!((report.records, report.records_per_second), (35_000, 2e4));
+    assert_eq!(
+        report.broker_cpu_seconds_per_gb.map(f64::round),
+        Some(100.0)
+    );
+}
+
+#[test]
+fn consumers_that_finish_late_have_their_own_rate() {
+    let mut measured = measured();
+    let delivered = &mut measured.results.delivered;
+    delivered.count(Duration::ZERO, 35_000, 3_500_000, None);
+    delivered.complete(Duration::from_secs(7), 35_000, 3_500_000);
+    let report = Report::new(Kind::E2e, &load(&["e2e"]), &measured);
+    assert!(
+        report.to_string().contains("consumed: 5000 records/s"),
+        "{report}"
+    );
+    let records: Vec<u64> = report.series().iter().map(|point| point.records).collect();
+    assert_eq!(records, [0, 0, 0, 0, 0, 0, 35_000]);
 }
 
 #[test]

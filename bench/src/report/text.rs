@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::verdict::MIN_RATE_FRACTION;
 use super::{Report, Summary};
 use crate::options::Kind;
 use crate::search::Ramp;
@@ -73,7 +74,9 @@ impl Report {
         let (Some(produced), Some(consumed)) = (&self.produced, &self.consumed) else {
             return Ok(());
         };
-        if self.mode == Kind::E2e && produced.records == consumed.records {
+        let has_kept_up = produced.records == consumed.records
+            && consumed.records_per_second >= produced.records_per_second * MIN_RATE_FRACTION;
+        if self.mode == Kind::E2e && has_kept_up {
             return Ok(());
         }
         for (label, throughput) in [("produced", produced), ("consumed", consumed)] {

@@ -6,7 +6,7 @@ use super::Report;
 use crate::usage::is_in_memory;
 
 /// The fraction of the requested rate that counts as reached.
-const MIN_RATE_FRACTION: f64 = 0.95;
+pub(super) const MIN_RATE_FRACTION: f64 = 0.95;
 
 /// Shorter delays in the load generator are ordinary scheduling, and get no warning.
 const NOTABLE_DELAY_US: f64 = 20_000.0;
@@ -17,15 +17,6 @@ impl Report {
     pub fn missed_rate(&self) -> bool {
         self.target_rate
             .is_some_and(|rate| self.records_per_second < f64::from(rate) * MIN_RATE_FRACTION)
-    }
-
-    /// Returns the rate of all acknowledgements if the broker was overloaded, and spent a notable
-    /// part of the measurement on the warm-up's records.
-    pub(crate) fn overload_rate(&self) -> Option<f64> {
-        let overload_range = self.records_per_second / MIN_RATE_FRACTION
-            ..f64::from(self.target_rate?) * MIN_RATE_FRACTION;
-        self.achieved_rate
-            .filter(|rate| overload_range.contains(rate))
     }
 
     /// Returns a warning if at least half of the tail latency arose before records were sent.
@@ -84,11 +75,6 @@ impl Report {
             let percent = 100.0 * achieved_rate / f64::from(rate);
             caveats.push(format!(
                 "the rate of {rate} records/s was NOT reached: achieved {achieved_rate:.0} records/s, {percent:.0} %"
-            ));
-        }
-        if let Some(rate) = self.overload_rate() {
-            caveats.push(format!(
-                "during the measurement, {rate:.0} records/s were acknowledged, including any backlog of the warm-up"
             ));
         }
         caveats.extend(self.delay_caveat());
