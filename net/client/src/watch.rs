@@ -94,8 +94,11 @@ async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
                     .endpoint
                     .connect_with(probe.config.clone(), probe.broker, &probe.name())
             {
-                // The silent connection is closed whether or not the probe succeeds.
-                let _ = runtime.timeout(PROBE_TIMEOUT, connecting).await;
+                // A connection that stays silent is closed whether or not the probe succeeds.
+                if runtime.timeout(PROBE_TIMEOUT, connecting).await.is_some() {
+                    // A broker that was only paused responds on the old connection too.
+                    runtime.sleep(CHECK_INTERVAL / 2).await;
+                }
             }
         };
         let traffic_resumed = async {
@@ -104,9 +107,9 @@ async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
                 runtime.sleep(CHECK_INTERVAL / 4).await;
             }
         };
-        match race(probe_attempt, traffic_resumed).await {
-            Either::Left(()) => return,
-            Either::Right(()) => detector = SilenceDetector::default(),
+        match race(traffic_resumed, probe_attempt).await {
+            Either::Left(()) => detector = SilenceDetector::default(),
+            Either::Right(()) => return,
         }
     }
 }

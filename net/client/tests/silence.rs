@@ -36,6 +36,8 @@ struct Proxy {
 struct DatagramFilter {
     first_allowed_client: AtomicUsize,
     clients: AtomicUsize,
+    /// Datagrams to the broker wait while this is locked.
+    pause: tokio::sync::Mutex<()>,
 }
 
 impl DatagramFilter {
@@ -85,6 +87,7 @@ async fn forward_to_broker(front: Arc<UdpSocket>, broker: SocketAddr, filter: Ar
     let mut responses = JoinSet::new();
     let mut datagram = vec![0; 1 << 16];
     while let Ok((len, client)) = front.recv_from(&mut datagram).await {
+        drop(filter.pause.lock().await);
         if let Entry::Vacant(entry) = upstreams.entry(client) {
             let number = filter.clients.fetch_add(1, Ordering::SeqCst);
             let upstream = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
@@ -139,6 +142,25 @@ async fn a_request_is_retried_on_a_new_connection() {
     let client = connect(&broker, &proxy, NEVER).await;
     proxy.block_existing_clients();
     client.metadata(Some(&[TOPIC])).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_broker_that_resumes_during_the_probe_keeps_its_connection() {
+    let broker = FakeBroker::start(1);
+    let proxy = Proxy::start(broker.address).await;
+    let client = connect(&broker, &proxy, NEVER).await;
+    let paused = proxy.filter.pause.lock().await;
+    let resume = async {
+        // The probe starts after about 3 s, and lasts 2 s.
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        drop(paused);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    };
+    tokio::join!(client.metadata(Some(&[TOPIC])), resume)
+        .0
+        .unwrap();
+    client.metadata(Some(&[TOPIC])).await.unwrap();
+    assert_eq!(proxy.filter.clients.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
