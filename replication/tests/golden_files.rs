@@ -873,3 +873,21 @@ fn replica_reports_keep_their_encoding() {
     });
     check("replica_reports.txt", &actual);
 }
+
+#[test]
+fn epoch_skips_keep_their_encoding() {
+    use millrace_replication::cluster::{EPOCH_SKIPS, EpochSkip};
+    let log = LogId {
+        topic: TopicId([5; 16]),
+        partition: PartitionId(3),
+    };
+    let skips = [("unknown", None), ("beyond", Some((log, LeaderEpoch(7))))];
+    let actual = skips.map(|(name, expected)| {
+        let command = Command::from(EpochSkip {
+            count: 5_000,
+            expected,
+        });
+        (name, command.to_bytes_at(EPOCH_SKIPS))
+    });
+    check("epoch_skips.txt", &actual);
+}

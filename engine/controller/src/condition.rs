@@ -53,8 +53,11 @@ impl Core {
             lapse.responded_at.clear();
         }
         self.monitor.evaluate_at = add_ms(now, EVALUATION_INTERVAL_MS);
+        let diverged = self.quorum().has_diverged().then_some(Outdated::Diverged);
         if self.broker_epoch().is_none() {
             // The broker serves no clients yet.
+            self.monitor.condition.awaits_voters = self.report_awaited_voters(now);
+            self.monitor.condition.outdated = diverged;
             return self.monitor.lease_renewed(now);
         }
         let is_full = self.is_full() || self.monitor.full_files.any();
@@ -73,9 +76,10 @@ impl Core {
         let is_unstored = self.is_disk_lagging(now) && fault.is_some();
         self.monitor.condition = Condition {
             disk: is_unresponsive.then_some(DiskFault::Hung).or(fault),
-            outdated: self
-                .lost_contact(now)
+            outdated: diverged
+                .or(self.lost_contact(now))
                 .or(is_unstored.then_some(Outdated::Unstored)),
+            awaits_voters: false,
         };
     }
 

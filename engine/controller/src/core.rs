@@ -168,6 +168,11 @@ impl Core {
         self.network.peers.extend(brokers);
     }
 
+    /// Records that `broker` has none of this cluster's metadata, so it is not worth waiting for.
+    pub(super) fn stop_awaiting(&mut self, broker: BrokerId) {
+        self.quorum.stop_awaiting(broker);
+    }
+
     /// Applies the settings that can change at run time.
     pub(super) fn apply_settings(&mut self, settings: ControllerSettings) {
         self.voters.configure(settings.voter_settings);
@@ -395,6 +400,8 @@ impl Core {
             Effect::BecameLeader { term } => self.become_leader(now, term),
             Effect::BecameFollower { term, leader } => self.become_follower(now, term, leader),
             Effect::Rejected { id, reason } => self.change_rejected(now, id, reason),
+            // The leader repeats its message, and the broker's condition reports the cause.
+            Effect::ProtocolViolation { .. } if self.quorum.has_diverged() => {}
             Effect::ProtocolViolation { from, violation } => {
                 tracing::warn!(%from, %violation, "ignored a metadata quorum message");
             }

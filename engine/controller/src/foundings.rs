@@ -269,6 +269,9 @@ impl Core {
         };
         let is_foreign = own_claim.contradicts(&summary.claim);
         let was_logged = std::mem::replace(&mut other.is_logged, is_foreign);
+        if is_foreign || own_claim.is_committed && summary.claim.founding.is_none() {
+            self.stop_awaiting(broker);
+        }
         let was_discovered = self.has_discovered_cluster();
         self.founding_ids.peer_state(broker, now).metadata = metadata;
         if is_foreign && !was_logged {

@@ -54,6 +54,7 @@ impl Core {
         leader_state.replica_balance_at = leader_state.leader_balance_at;
         leader_state.voters_at = add_ms(now, VOTERS_INTERVAL_MS);
         leader_state.checked_at = now;
+        self.skip_forgotten_epochs();
         self.handle_lease(now, LeaseInput::Lead);
         // The previous leader has usually died.
         self.probe_ports_now(now);

@@ -20,6 +20,7 @@
 //! | `condition` | this broker's disk faults, and whether its metadata is outdated |
 //! | `port_probes` | detects exited brokers before their lease expires |
 //! | `foundings` | detects brokers of another cluster with the same ID |
+//! | `rollback` | keeps older metadata from assigning a leader epoch or producer ID twice |
 //! | `leader_discovery` | finds the leader when none is in contact |
 //! | `voters` | automatic and requested changes to the voters |
 //! | `start` | startup: a standalone broker serves at once, any other joins its cluster |
@@ -54,6 +55,7 @@ mod port_probes;
 mod projection;
 mod random_ids;
 mod recent_deletions;
+mod rollback;
 mod run;
 mod snapshots;
 mod start;

@@ -55,7 +55,8 @@ impl Core {
     }
 
     pub(super) fn advance_lifecycle(&mut self, now: Timestamp) {
-        if self.is_standalone() {
+        // A lease would let a broker with diverged metadata lead and join in-sync sets.
+        if self.is_standalone() || self.quorum().has_diverged() {
             return self.advance_shutdown(now);
         }
         match self.registered_epoch() {
@@ -72,6 +73,7 @@ impl Core {
     pub(super) fn lifecycle_deadline(&self) -> Timestamp {
         let lifecycle = &self.lifecycle;
         let next = match self.registered_epoch() {
+            _ if self.quorum().has_diverged() => Timestamp(i64::MAX),
             Some(_) if lifecycle.heartbeat_call.is_some() => Timestamp(i64::MAX),
             Some(_) => lifecycle.heartbeat_at,
             None if lifecycle.registering => Timestamp(i64::MAX),
@@ -313,8 +315,10 @@ impl Core {
     }
 
     fn advance_shutdown(&mut self, now: Timestamp) {
-        let skips_handover =
-            self.is_standalone() || self.broker_epoch().is_none() || self.failure().is_some();
+        let skips_handover = self.is_standalone()
+            || self.broker_epoch().is_none()
+            || self.failure().is_some()
+            || self.quorum().has_diverged();
         let has_leader = self.quorum().leader().is_some();
         let Some(shutdown) = self.lifecycle.shutdown.as_mut() else {
             return;

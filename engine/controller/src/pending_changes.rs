@@ -312,7 +312,7 @@ impl Core {
 
     /// Returns whether all quorum members are registered. An unregistered member applies the log
     /// too, but has never reported which feature levels it supports.
-    fn are_members_registered(&self) -> bool {
+    pub(super) fn are_members_registered(&self) -> bool {
         let membership = self.quorum().status().membership;
         let mut members = membership.members();
         members.all(|member| self.cluster().broker(member).is_some())

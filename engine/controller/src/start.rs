@@ -21,16 +21,15 @@ use super::listeners::QUIC_LISTENER;
 use super::metadata_log::{
     DiskMetadataLog, MetadataLog, MetadataLogError, QUORUM_DIR, RecoveredMetadata,
 };
+use super::rollback::running_voters;
 use super::run::Controller;
 use super::state::foundings::FoundingIds;
+use super::stored::replay;
 use super::{ControllerError, ControllerIdentity};
 
 /// Maximum number of registration attempts of a standalone broker. One is enough unless another
 /// process has used its broker ID.
 const MAX_REGISTRATION_ATTEMPTS: usize = 3;
-
-/// How long a restarted majority waits for the other voters. It covers several election timeouts.
-const VOTERS_WAIT_MS: u64 = 2_000;
 
 impl<D: Disk, T: Time> Controller<DiskMetadataLog<D>, T> {
     /// Opens the metadata log in `metadata`, a subdirectory of the data directory. `epoch`
@@ -101,6 +100,11 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         let others = other_brokers(&identity, &cluster, &recovered.entries);
         let founding_ids = FoundingIds::new(&cluster, &recovered.entries, now);
         let addresses = peer_addresses(&identity, &cluster, &recovered.entries);
+        // An entry that cannot be decoded fails the node if it turns out to be committed.
+        let stored = match others.is_empty() {
+            true => None,
+            false => replay(cluster.clone(), &recovered).ok(),
+        };
         let mut quorum = Quorum::new(
             identity.broker,
             identity.quorum,
@@ -108,13 +112,18 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             seed(&identity),
             now,
         )?;
-        quorum.await_all_voters(VOTERS_WAIT_MS);
-        let voters = quorum.status().membership.voters;
+        let membership = quorum.status().membership;
+        let voters = &membership.voters;
         let is_sole_voter = voters.iter().eq([&identity.broker]);
-        check_voters(&identity, &voters, &others)?;
+        check_voters(&identity, voters, &others)?;
+        let is_alone = is_sole_voter && others.is_empty();
+        if !is_alone {
+            let stored = stored.unwrap_or_default();
+            quorum.await_all_members(running_voters(&identity, &stored, &membership));
+        }
         let mut core = Core::new(identity, quorum, cluster, founding_ids, now);
         core.announce_peers(addresses);
-        if is_sole_voter && others.is_empty() {
+        if is_alone {
             start_standalone(&mut core, &mut metadata_log, previous_epoch, &time).await?;
         }
         check_cluster(&core)?;

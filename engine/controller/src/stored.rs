@@ -11,14 +11,22 @@ use super::ControllerError;
 /// The snapshot or a command cannot be decoded.
 pub fn stored_cluster(recovered: &Recovered) -> Result<Cluster, ControllerError> {
     let snapshot = &recovered.snapshot;
-    let mut cluster = match snapshot.meta.index {
+    let cluster = match snapshot.meta.index {
         Index::ZERO => Cluster::default(),
         _ => Cluster::from_snapshot(&snapshot.data)?,
     };
+    replay(cluster, recovered)
+}
+
+/// Applies the stored entries to `cluster`, the state in the snapshot.
+pub(super) fn replay(
+    mut cluster: Cluster,
+    recovered: &Recovered,
+) -> Result<Cluster, ControllerError> {
     for entry in recovered
         .entries
         .iter()
-        .filter(|it| it.index > snapshot.meta.index)
+        .filter(|it| it.index > recovered.snapshot.meta.index)
     {
         if let Payload::Command(bytes) = &entry.payload {
             let command = Command::from_bytes(bytes);

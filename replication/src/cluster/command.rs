@@ -13,8 +13,8 @@ use millrace_model::{
 use rkyv::rancor;
 
 use super::{
-    Acl, AclFilter, CredentialChange, LARGE_METADATA, LeaderRecovery, MirrorChange, QuotaChange,
-    QuotaEntity, Registration, RemoteChange, ReplicaReport, TokenChange,
+    Acl, AclFilter, CredentialChange, EpochSkip, LARGE_METADATA, LeaderRecovery, MirrorChange,
+    QuotaChange, QuotaEntity, Registration, RemoteChange, ReplicaReport, TokenChange,
 };
 use crate::metadata::{
     COMMAND_VERSION, CommandError, Override, PrefixError, Topic, decode, encode,
@@ -206,6 +206,9 @@ pub enum Command {
     },
     /// Changes a mirror or its topics. Requires feature level [`super::MIRRORS`].
     AlterMirror(Box<MirrorChange>),
+    /// Skips leader epochs in all partitions, and producer IDs. Requires feature level
+    /// [`super::EPOCH_SKIPS`].
+    SkipEpochs(Box<EpochSkip>),
 }
 
 /// The resignation of one partition's leader.

@@ -29,8 +29,8 @@
 //!
 //! **Invariant:** in-sync and eligible replicas are disjoint subsets of the replicas, and the
 //! leader is in sync.
-//! **Invariant:** the partition epoch increases by one with every change of a partition. The leader
-//! epoch increases when the leader changes or a replica is removed.
+//! **Invariant:** the partition epoch increases with every change of a partition. The leader epoch
+//! increases when the leader changes, a replica is removed or epochs are skipped (`epoch_skips.rs`).
 //! **Invariant:** a rejected command changes nothing.
 //! **Invariant:** no topic ID, broker epoch or producer ID is assigned twice.
 //!
@@ -52,6 +52,7 @@ mod difference;
 mod disk_faults;
 mod disk_health;
 mod elect;
+mod epoch_skips;
 mod founding;
 mod leases;
 mod lifecycle;
@@ -88,6 +89,7 @@ pub use command::{
 };
 pub use disk_faults::DiskFault;
 pub use disk_health::{DiskHealth, DiskReport, HUNG_MS};
+pub use epoch_skips::EpochSkip;
 pub use founding::{CLAIM_LEN, FOUNDING_SETTING, FoundingClaim, FoundingId, MetadataSummary};
 pub use leases::{Heartbeat, LeaseEffect, LeaseInput, LeaseSettings, Leases};
 pub use mirrors::MirrorChange;
@@ -120,7 +122,7 @@ use counts::ClusterCounts;
 /// The feature levels that this version of Millrace supports.
 pub const FEATURE_LEVELS: FeatureRange = FeatureRange {
     least: 1,
-    most: INTER_BROKER_REQUESTS,
+    most: EPOCH_SKIPS,
 };
 
 /// The feature level of a new cluster. Until a later feature is used, its brokers can be downgraded
@@ -169,6 +171,10 @@ pub const MIRRORS: u16 = 9;
 /// The feature level that adds a stream kind for requests between brokers. Nothing is stored, so
 /// they use it as soon as all of them support the level, without raising it.
 pub const INTER_BROKER_REQUESTS: u16 = 10;
+
+/// The feature level that adds [`Command::SkipEpochs`]. It is raised when the metadata may have
+/// returned to an older state.
+pub const EPOCH_SKIPS: u16 = 11;
 
 /// Maximum number of groups, subscriptions and brokers with their own settings, which take a few MB
 /// in each snapshot.
@@ -284,6 +290,7 @@ impl Cluster {
             Command::AlterAcls { remove, add } => self.alter_acls(index, remove, add),
             Command::AlterRemote(change) => self.alter_remote(change),
             Command::AlterMirror(change) => self.alter_mirror(change),
+            Command::SkipEpochs(skip) => self.skip_epochs(skip),
             Command::AlterToken(change) => self.alter_token(change),
             Command::AlterUser { name, changes } => self.alter_user(name, changes),
             Command::AlterQuotas { entity, changes } => self.alter_quotas(entity, changes),

@@ -9,15 +9,13 @@ use millrace_model::{BrokerId, LeaderEpoch, LogId};
 
 use super::removals::Removals;
 use super::{
-    Cluster, Command, ConfigChange, ConfigOwner, FOUNDING_SETTING, FoundingId, LeaderRecovery,
-    NewTopic, Partition,
+    Cluster, Command, ConfigChange, ConfigOwner, EpochSkip, FOUNDING_SETTING, FoundingId,
+    LeaderRecovery, NewTopic, Partition,
 };
 use crate::metadata::Rejection;
 use crate::quorum::Index;
 
 const SKIPPED_INDEXES: u64 = 1 << 24;
-const SKIPPED_LEADER_EPOCHS: u32 = 1 << 12;
-const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;
 
 /// The cluster-wide setting that lists the founding IDs that recoveries have replaced.
 pub const FORMER_FOUNDINGS_SETTING: &str = "cluster.founding.former";
@@ -39,14 +37,16 @@ impl Cluster {
     /// cannot join. The survivor leads each of its partitions once no better replica can return.
     ///
     /// # Errors
-    /// The cluster was never founded.
+    /// The cluster was never founded, or has used up its leader epochs.
     pub fn refound(
         &mut self,
         survivor: BrokerId,
         founding_id: FoundingId,
     ) -> Result<(), Rejection> {
         self.applied = Index(self.applied.0 + SKIPPED_INDEXES);
-        self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
+        // The founding ID is random, so two recoveries from one backup skip to different numbers.
+        let random = u128::from_le_bytes(founding_id.to_bytes()) as u64;
+        self.advance_epochs(EpochSkip::unknown(random).count)?;
         // A log that was about to be removed may now be the last copy.
         self.removals = Removals::default();
         let former_ids = self
@@ -86,10 +86,6 @@ impl Cluster {
             if partition.replicas.contains(&survivor) {
                 partition.last_leader = Some(survivor);
             }
-            partition.leader_epoch.0 = partition
-                .leader_epoch
-                .0
-                .saturating_add(SKIPPED_LEADER_EPOCHS);
             partition.partition_epoch = partition.partition_epoch.next();
             // The store may have later records, and the former leaders must be fenced in it.
             if self.topic(log.topic).is_some_and(|it| it.is_tiered()) {

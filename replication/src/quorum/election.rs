@@ -8,31 +8,7 @@ use super::role::{Candidate, Leader};
 use super::{Body, Effect, HardState, Index, Message, Payload, Quorum, Role, Term};
 use crate::planted::{Planted, is_planted};
 
-/// The least number of terms that a restarted majority skips if it has waited in vain. An absent
-/// voter may have entries of terms that an older disk has forgotten, and a reused term would make
-/// different entries look equal.
-const SKIPPED_TERMS: u64 = 1_000;
-
-/// A restarted node's wait for the pre-votes of all voters.
-#[derive(Debug)]
-pub(super) struct AllVotersWait {
-    wait_ms: u64,
-    /// Set when a majority first supports the node.
-    until: Option<Timestamp>,
-}
-
 impl Quorum {
-    /// Makes a restarted node wait up to `wait_ms` for the support of all voters, until it has seen
-    /// a leader. If one voter's disk has lost entries, a majority may lack committed ones.
-    pub fn await_all_voters(&mut self, wait_ms: u64) {
-        let has_run = self.log.last_term() > Term::default();
-        self.all_voters_wait =
-            (has_run && !is_planted(Planted::RestartTrustsMajority)).then_some(AllVotersWait {
-                wait_ms,
-                until: None,
-            });
-    }
-
     /// Returns the leader of the current term, if it is known.
     #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
@@ -65,7 +41,12 @@ impl Quorum {
         self.role = Role::PreCandidate(candidate);
         let term = self.hard_state.term.next();
         let (last_index, last_term) = (self.log.last_index(), self.log.last_term());
-        for to in self.other_voters() {
+        let mut receivers = self.other_voters();
+        if self.needs_all_members(now) {
+            let learners = self.log.membership().learners.iter();
+            receivers.extend(learners.filter(|it| **it != self.id));
+        }
+        for to in receivers {
             let body = Body::PreVote {
                 last_index,
                 last_term,
@@ -115,20 +96,15 @@ impl Quorum {
         if !self.log.membership().is_majority(granted) {
             return;
         }
-        if matches!(self.role, Role::PreCandidate(_))
-            && granted < voters.len()
-            && let Some(AllVotersWait { wait_ms, until }) = &mut self.all_voters_wait
-        {
-            if now >= *until.get_or_insert(add_ms(now, *wait_ms)) {
-                // The time varies the step, because a forgotten election may have skipped terms too.
-                let step = SKIPPED_TERMS + now.0.unsigned_abs() % SKIPPED_TERMS;
-                self.start_election_in(now, Term(self.hard_state.term.0 + step), false);
-            }
-            return;
+        if matches!(self.role, Role::Candidate(_)) {
+            return self.become_leader(now);
         }
-        match self.role {
-            Role::PreCandidate(_) => self.start_election(now, false),
-            _ => self.become_leader(now),
+        let members = self.log.membership().members();
+        let missing = members
+            .filter(|it| !candidate.granted.contains(it))
+            .collect();
+        if let Some(term) = self.election_term(now, missing) {
+            self.start_election_in(now, term, false);
         }
     }
 
@@ -140,6 +116,7 @@ impl Quorum {
             heartbeat_at: add_ms(now, self.settings.heartbeat_interval_ms),
             quorum_until: add_ms(now, self.settings.election_timeout_ms),
         });
+        self.leader_live_until = now;
         self.sync_members(now);
         self.append_as_leader(Payload::Noop, None);
     }
@@ -285,7 +262,9 @@ impl Quorum {
             return;
         }
         self.announced = (term, leader);
-        self.all_voters_wait.take_if(|_| leader.is_some());
+        if leader.is_some() {
+            self.rollback.record_leader();
+        }
         effects.push(match leader {
             Some(leader) if leader == self.id => Effect::BecameLeader { term },
             _ => Effect::BecameFollower { term, leader },

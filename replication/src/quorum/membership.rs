@@ -53,7 +53,8 @@ impl Membership {
     }
 
     /// Returns whether `count` is more than half of the voters.
-    pub(super) fn is_majority(&self, count: usize) -> bool {
+    #[must_use]
+    pub fn is_majority(&self, count: usize) -> bool {
         count > self.voters.len() / 2
     }
 

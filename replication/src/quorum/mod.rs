@@ -55,6 +55,7 @@ mod peer;
 mod recovery;
 mod replicate;
 mod role;
+mod rollback;
 mod snapshot;
 mod status;
 mod step;
@@ -69,6 +70,7 @@ pub use limits::{
 pub use membership::{Membership, MembershipChange};
 pub use message::{AppendOutcome, Body, Message};
 pub use recovery::{Recovered, RecoveryError};
+pub use rollback::RUNNING_VOTER_WAIT_MS;
 pub use status::{MemberReport, PeerStatus, QuorumReport, QuorumStatus, RoleName};
 pub use step::Violation;
 pub use wire::WireError;
@@ -77,9 +79,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use millrace_model::{BrokerId, Timestamp};
 
-use election::AllVotersWait;
 use log::Log;
 use role::Role;
+use rollback::RollbackGuard;
 use snapshot::IncomingSnapshot;
 
 /// Quorum settings, which are the same on every node.
@@ -125,10 +127,11 @@ pub struct Quorum {
     /// See [`Quorum::set_grace`].
     grace_ms: u64,
     /// Until this time, the node supports the leader that it last heard from and ignores
-    /// candidates.
+    /// candidates. A leader sets it to the last time at which it had a majority.
     leader_live_until: Timestamp,
-    /// See [`Quorum::await_all_voters`].
-    all_voters_wait: Option<AllVotersWait>,
+    rollback: RollbackGuard,
+    /// See [`Quorum::has_diverged`].
+    has_diverged: bool,
     incoming: Option<IncomingSnapshot>,
     /// A snapshot from the leader that is being written. Nothing is applied meanwhile.
     restoring: Option<(WriteId, Snapshot)>,
@@ -185,7 +188,8 @@ impl Quorum {
             election_deadline: now,
             grace_ms: 0,
             leader_live_until: now,
-            all_voters_wait: None,
+            rollback: RollbackGuard::default(),
+            has_diverged: false,
             incoming: None,
             restoring: None,
             compacting: None,

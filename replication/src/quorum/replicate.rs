@@ -44,6 +44,7 @@ impl Quorum {
                 self.follow(now, None);
                 return;
             }
+            self.leader_live_until = now;
         }
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -149,10 +150,11 @@ impl Quorum {
         let is_heartbeat = entries.is_empty();
         let (previous, previous_term) = previous;
         let end = Index(previous.0 + entries.len() as u64);
+        self.check_committed(previous, previous_term)?;
+        for entry in &entries {
+            self.check_committed(entry.index, entry.term)?;
+        }
         if previous > self.log.base() && self.log.term_at(previous) != Some(previous_term) {
-            if previous <= self.commit {
-                return Err(Violation::ConflictsWithCommitted(previous));
-            }
             let (hint, hint_term) = self.log.match_hint(previous.previous(), previous_term);
             let response = AppendOutcome::Mismatch {
                 previous,
@@ -167,11 +169,9 @@ impl Quorum {
             if entry.index <= self.log.base() || self.log.term_at(entry.index) == Some(entry.term) {
                 continue;
             }
-            if entry.index <= self.commit {
-                return Err(Violation::ConflictsWithCommitted(entry.index));
-            }
             self.log.put(entry);
         }
+        self.has_diverged &= end < self.commit;
         self.commit = self.commit.max(commit.min(end));
         if is_heartbeat && self.is_term_durable() {
             // Respond immediately. Waiting for a slow write could cost the leader its majority.

@@ -88,14 +88,12 @@ impl Quorum {
     /// Handles a validated snapshot chunk from the current leader.
     pub(super) fn on_snapshot_part(
         &mut self,
-        now: Timestamp,
         from: BrokerId,
         meta: SnapshotMeta,
         total: u64,
         offset: u64,
         data: &Bytes,
     ) {
-        self.record_leader_contact(now, from);
         let index = meta.index;
         if self.log.term_at(index) == Some(meta.term) {
             // The log already has the snapshot's entries, which are therefore committed.
@@ -130,6 +128,7 @@ impl Quorum {
 
     fn install(&mut self, snapshot: Snapshot) {
         self.commit = snapshot.meta.index;
+        self.has_diverged = false;
         self.log.reset(&snapshot);
         self.writes.snapshot = Some(SnapshotWrite {
             snapshot,

@@ -135,7 +135,9 @@ impl Quorum {
                 data,
             } => {
                 self.check_leader(from)?;
-                self.on_snapshot_part(now, from, meta, total, offset, &data);
+                self.record_leader_contact(now, from);
+                self.check_committed(meta.index, meta.term)?;
+                self.on_snapshot_part(from, meta, total, offset, &data);
             }
             Body::SnapshotResponse { index, received } => {
                 self.on_snapshot_response(now, from, index, received)?;

@@ -113,16 +113,70 @@ fn a_voter_whose_disk_hangs_starts_only_one_election() {
 #[test]
 fn a_restarted_majority_waits_and_then_skips_the_terms_that_it_may_have_forgotten() {
     let mut node = voter(5);
-    node.await_all_voters(2_000);
+    node.await_all_members([].into());
     campaign(&mut node, &[2]);
     assert_eq!(node.status().term.0, 5);
     (0..10).for_each(|_| campaign(&mut node, &[2]));
     assert!(node.status().term.0 >= 1_005);
 
     let mut node = voter(5);
-    node.await_all_voters(2_000);
+    node.await_all_members([].into());
     campaign(&mut node, &[2, 3]);
     assert_eq!(node.status().term.0, 6);
+}
+
+#[test]
+fn a_restarted_majority_waits_longer_for_a_voter_that_was_running() {
+    let mut node = voter(5);
+    node.await_all_members([BrokerId(3)].into());
+    while node.deadline().0 < 29_000 {
+        campaign(&mut node, &[2]);
+    }
+    assert_eq!(node.status().term.0, 5);
+    assert_eq!(node.awaited_voters(node.deadline()), [BrokerId(3)]);
+    (0..10).for_each(|_| campaign(&mut node, &[2]));
+    assert!(node.is_term_unconfirmed());
+}
+
+#[test]
+fn only_a_long_time_without_a_leader_makes_a_term_unconfirmed() {
+    let mut node = voter(5);
+    campaign(&mut node, &[2]);
+    assert!(node.status().term.0 == 6 && !node.is_term_unconfirmed());
+
+    let mut node = voter(5);
+    (0..20).for_each(|_| campaign(&mut node, &[]));
+    (0..2).for_each(|_| campaign(&mut node, &[2]));
+    assert!(node.status().term.0 >= 1_005 && node.is_term_unconfirmed());
+}
+
+#[test]
+fn a_node_acknowledges_no_entry_that_contradicts_its_snapshot() {
+    for (previous, term, has_diverged) in
+        [(8, 5, false), (9, 5, false), (8, 2_000, true), (9, 4, true)]
+    {
+        let mut recovered = Recovered::default();
+        recovered.hard_state.term = Term(5);
+        (recovered.snapshot.meta.index, recovered.snapshot.meta.term) = (Index(9), Term(5));
+        let (settings, now) = (QuorumSettings::default(), Timestamp(0));
+        let mut node = Quorum::new(BrokerId(1), settings, recovered, 0, now).unwrap();
+        let append = Message {
+            from: BrokerId(2),
+            to: BrokerId(1),
+            term: Term(2_000),
+            body: Body::Append {
+                previous: Index(previous),
+                previous_term: Term(term),
+                commit: Index(previous),
+                entries: Vec::new(),
+            },
+        };
+        let mut effects = Vec::new();
+        node.handle(now, Input::Message(append), &mut effects);
+        let is_violation = |it: &Effect| matches!(it, Effect::ProtocolViolation { .. });
+        assert_eq!(effects.iter().any(is_violation), has_diverged);
+        assert_eq!(node.has_diverged(), has_diverged);
+    }
 }
 
 #[test]

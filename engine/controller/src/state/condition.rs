@@ -19,6 +19,8 @@ pub struct Condition {
     pub disk: Option<DiskFault>,
     /// The reason why the broker must not serve clients, if any.
     pub outdated: Option<Outdated>,
+    /// Whether the restarted quorum waits for a voter that may have later metadata.
+    pub awaits_voters: bool,
 }
 
 /// Why a broker's copy of the metadata is outdated.
@@ -30,6 +32,8 @@ pub enum Outdated {
     Fenced,
     /// The broker cannot reach a majority of the voters, which may have elected other leaders.
     Isolated,
+    /// The quorum has continued from an older state, and contradicts this broker's copy.
+    Diverged,
 }
 
 impl Outdated {
@@ -39,6 +43,9 @@ impl Outdated {
         match self {
             Self::Unstored => "the broker cannot store metadata changes on its disk",
             Self::Fenced => "the broker cannot reach the controller, which has fenced it",
+            Self::Diverged => {
+                "the quorum has continued from older metadata than this broker's (stop the broker, move its folder `metadata` aside and start it again)"
+            }
             Self::Isolated => {
                 "the broker cannot reach a majority of the voters (broker.isolation.timeout.ms)"
             }

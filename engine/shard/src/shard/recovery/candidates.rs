@@ -35,6 +35,10 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// How long it waits for an eligible one if the others are behind or ahead.
 const ELIGIBLE_WAIT: Duration = Duration::from_secs(30);
 
+/// How long it waits for the others although an eligible one has responded. After a restore, both
+/// can be older than a replica that starts a moment later.
+const LATECOMER_WAIT: Duration = Duration::from_secs(1);
+
 /// The bounds of the pause between rounds, which doubles while nothing changes. The upper one also
 /// limits the backoff of each election.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
@@ -340,6 +344,13 @@ fn decide(
             election.retry_at.set(Some(now + waited.min(MAX_BACKOFF)));
             election.awaited.replace(awaited);
             return;
+        }
+    }
+    if plan.is_none() && !lacks_witness && !awaited.is_empty() {
+        let waited = elapsed(*election.started_at.get_or_init(now));
+        if waited < LATECOMER_WAIT {
+            election.awaited.take();
+            return election.retry_at.set(Some(now() + waited.min(MAX_BACKOFF)));
         }
     }
     if let Some(plan) = plan {

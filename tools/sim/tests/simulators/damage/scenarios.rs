@@ -512,7 +512,8 @@ fn a_reassignment_that_only_a_snapshot_shows_removes_the_log() {
     script.produce(0..10);
     REPLICAS.iter().for_each(|it| script.crash(*it));
     [1, 2].iter().for_each(|it| script.restart(*it));
-    script.advance(Duration::from_secs(10));
+    // The majority first waits for broker 3, which was running.
+    script.advance(Duration::from_secs(40));
     script.reassign(&[2]);
     force_snapshot_catch_up(&script);
     let intact = || intact_offsets(&script.disk(3), log, ALL_LOGS);
