@@ -57,7 +57,9 @@ impl Partition {
     /// Returns whether damage forces this replica to give up its role. A leader that can skip
     /// damage found at run time keeps leading.
     pub(super) fn must_resign(&self) -> bool {
-        self.log.has_damage() && (self.repair.action() != RepairAction::Skip || self.is_damaged())
+        let has_others = || self.repair.action() != RepairAction::Skip;
+        self.log.has_damage() && (has_others() || self.is_damaged())
+            || self.differs_from().is_some() && has_others()
     }
 
     /// Returns whether this is a leader whose log has yet to be repaired.
@@ -67,9 +69,8 @@ impl Partition {
 
     /// Returns whether the repair waits for the shard to give up this replica's eligibility.
     pub(crate) fn awaits_withdrawal(&self) -> bool {
-        self.log.has_damage()
-            && self.repair.action() == RepairAction::Withdraw
-            && !self.should_rebuild()
+        self.repair.action() == RepairAction::Withdraw
+            && (self.log.has_damage() && !self.should_rebuild() || self.differs_from().is_some())
     }
 
     /// Returns whether this is a repaired leader that can neither resume its epoch nor resign.
@@ -91,8 +92,13 @@ impl Partition {
         }
         if !self.log.has_damage() {
             self.repair.failed_rebuild.set(None);
-            return self.resume_repaired();
+            if !self.repair_difference() {
+                self.resume_repaired();
+            }
+            return;
         }
+        // The repair may replace the records that differ. If not, the comparison finds them again.
+        self.repair.differs_from.set(None);
         self.record_problem();
         // First let the state machine give up its role, if necessary.
         self.settle();

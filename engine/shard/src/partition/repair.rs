@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, Offset};
 use millrace_replication::cluster;
 use millrace_replication::partition::Assignment;
 use millrace_runtime::sleep;
@@ -28,6 +28,8 @@ pub(super) struct RepairState {
     pub(super) is_lost: Cell<bool>,
     pub(super) outages: Rc<Outages>,
     pub(super) last_check: Cell<Option<LastCheck>>,
+    /// The first offset at which the log is known to differ from the leader's.
+    pub(super) differs_from: Cell<Option<Offset>>,
     other_copies: RefCell<OtherCopies>,
     pub(super) handover: RefCell<Handover>,
 }
@@ -41,6 +43,7 @@ impl RepairState {
             is_lost: Cell::new(false),
             outages: Rc::default(),
             last_check: Cell::new(None),
+            differs_from: Cell::new(None),
             other_copies: RefCell::default(),
             handover: RefCell::default(),
         }

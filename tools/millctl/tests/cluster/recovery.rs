@@ -150,7 +150,7 @@ fn verify_repairs_another_batch_on_each_replica() {
 }
 
 #[test]
-fn verify_reports_a_valid_batch_that_differs_between_replicas() {
+fn verify_repairs_a_valid_batch_that_differs_between_replicas() {
     let mut cluster = cluster_with_records(10);
     cluster.run(1, "cluster verify", "").unwrap();
     cluster.stop(2);
@@ -166,8 +166,23 @@ fn verify_reports_a_valid_batch_that_differs_between_replicas() {
     fs::write(&segment, bytes).unwrap();
     cluster.start_missing();
     cluster.wait_until_healthy();
-    let error = cluster.run(1, "cluster verify", "").unwrap_err();
-    assert!(error.contains("differ between replicas"), "{error}");
+    let repaired = || {
+        let report: Value = cluster
+            .run(1, "cluster verify", "")
+            .unwrap()
+            .parse()
+            .unwrap();
+        let brokers = report.as_array().unwrap().iter();
+        brokers
+            .map(|it| it["repaired"].as_u64().unwrap())
+            .sum::<u64>()
+    };
+    // If broker 2 leads, both followers differ.
+    assert!(repaired() >= 1);
+    check_records(&cluster);
+    assert_eq!(repaired(), 0);
+    let health = cluster.run(1, "cluster health", "").unwrap();
+    assert!(health.contains("may have been acknowledged"), "{health}");
 }
 
 #[test]

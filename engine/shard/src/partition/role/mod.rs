@@ -7,6 +7,7 @@
 //! **Invariant:** a leader's epoch has begun in the log before any frame is admitted in that epoch.
 
 mod comparison;
+mod difference;
 mod effects;
 mod recovery;
 mod removal;

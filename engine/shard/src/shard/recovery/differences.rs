@@ -1,4 +1,4 @@
-//! Compares a replica's committed records with those of the next replica in its assignment.
+//! Compares a follower's committed records with its leader's, and has a difference repaired.
 //!
 //! Replicas delete and compact independently, so only batches that both have whole are compared.
 
@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The reason why two replicas are not known to be equal.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(super) enum Mismatch {
     #[error("broker {0} has other records at offset {1}")]
     Different(BrokerId, Offset),
@@ -29,40 +29,53 @@ pub(super) enum Mismatch {
 }
 
 /// Compares the records below the high watermark, for as long as `should_continue` returns true.
+/// Returns whether a difference was repaired.
 pub(super) async fn compare(
     shard: &Rc<Shard>,
     partition: &Partition,
     should_continue: impl Fn() -> bool,
-) -> Result<(), Mismatch> {
+) -> Result<bool, Mismatch> {
     let (mut next, end, mut advanced_at) = (Offset::ZERO, partition.last_high_watermark(), now());
+    let (mut unrepaired, mut has_differed) = (None, false);
     while next < end
         && should_continue()
         && partition.close_reason().is_none()
-        && let Some(broker) = next_replica(shard, partition.id())
+        && let Some(leader) = online_leader(shard, partition.id())
     {
-        let is_in_sync = || {
-            shard
-                .metadata
-                .partition(partition.id())
-                .is_ok_and(|it| it.in_sync.contains(&broker))
+        let result = match partition.differs_from() {
+            Some(from) => Err(Mismatch::Different(leader, from)),
+            None => compare_from(shard, partition, leader, next..end).await,
         };
-        match compare_from(shard, partition, broker, next..end).await {
-            Ok(reached) => (next, advanced_at) = (reached, now()),
-            Err(mismatch @ Mismatch::Different(..)) if is_in_sync() => return Err(mismatch),
-            Err(mismatch) if elapsed(advanced_at) >= TIMEOUT => return Err(mismatch),
+        // An in-sync set at its minimum size keeps a follower for this long.
+        let timeout =
+            TIMEOUT + unrepaired.map_or(Duration::ZERO, |_| shard.config().replica_lag_time_max.0);
+        match result {
+            Ok(reached) => (next, advanced_at, unrepaired) = (reached, now(), None),
+            Err(mismatch) if elapsed(advanced_at) >= timeout => return Err(mismatch),
+            Err(mismatch @ Mismatch::Different(_, from))
+                if unrepaired.is_none() && is_in_sync_with(shard, partition.id(), leader) =>
+            {
+                millrace_log::error!(partition = partition.name(), %mismatch, "this replica sets its records aside and copies the leader's");
+                (unrepaired, has_differed) = (Some(mismatch), true);
+                partition.record_difference(from);
+            }
             Err(_) => sleep(RETRY_INTERVAL).await,
         }
     }
-    Ok(())
+    unrepaired.map_or(Ok(has_differed), Err)
 }
 
-fn next_replica(shard: &Shard, log: LogId) -> Option<BrokerId> {
-    let replicas = shard.metadata.partition(log).ok()?.replicas;
-    let mut following = replicas
-        .into_iter()
-        .skip_while(|it| *it != shard.broker())
-        .skip(1);
-    following.find(|it| online_shard(&shard.metadata.cluster(), *it, log).is_some())
+/// Returns the leader, if it is another broker and can be expected to respond.
+fn online_leader(shard: &Shard, log: LogId) -> Option<BrokerId> {
+    let cluster = shard.metadata.cluster();
+    let leader = cluster.partition_of(log)?.leader?;
+    online_shard(&cluster, leader, log).and((leader != shard.broker()).then_some(leader))
+}
+
+/// A follower outside the in-sync set may still be about to truncate its log by epoch.
+fn is_in_sync_with(shard: &Shard, log: LogId, leader: BrokerId) -> bool {
+    let state = shard.metadata.partition(log);
+    state.is_ok_and(|it| it.leader == Some(leader) && it.in_sync.contains(&shard.broker()))
 }
 
 /// Compares one response, and returns the offset after it.

@@ -5,7 +5,7 @@
 //! | `bucket` | reads uploaded records for a repair |
 //! | `candidates` | keeps a restarted replica from leading until its logs are compared |
 //! | `catch_up` | adopts a better log, or hands the leadership to its replica |
-//! | `differences` | compares the records of two replicas |
+//! | `differences` | compares a follower's records with its leader's, and starts their repair |
 //! | `high_watermarks` | reveals a log that has lost its end, and restores its high watermark |
 //! | `requests` | describes and reads logs across brokers |
 //! | `scrubber` | validates all stored records periodically |
@@ -50,6 +50,13 @@ pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
         })
         .collect();
     entries.extend(warnings::all(shard));
+    for partition in shard.open_partitions() {
+        entries.extend(partition.differs_from().map(|from| {
+            let name = partition.name();
+            let message = format!("the records of {name} from offset {from} on differ from the leader's, and are being replaced");
+            (partition.id(), message)
+        }));
+    }
     entries.extend(shard.candidates.losses.borrow().iter().cloned());
     entries
 }

@@ -186,13 +186,15 @@ impl Pass<'_> {
         }
         let mut is_damaged =
             is_stuck || partition.log().has_damage() || !partition.log().lost().is_empty();
-        if self.is_requested
-            && !is_damaged
-            && let Err(mismatch) =
-                differences::compare(shard, &partition, || self.should_continue()).await
-        {
-            millrace_log::error!(partition = partition.name(), %mismatch, "the comparison of replicas failed");
-            (failed_at, is_damaged) = (Some(next), true);
+        if self.is_requested && !is_damaged {
+            match differences::compare(shard, &partition, || self.should_continue()).await {
+                Ok(false) => {}
+                Ok(true) => failed_at = Some(next),
+                Err(mismatch) => {
+                    millrace_log::error!(partition = partition.name(), %mismatch, "the comparison of replicas failed");
+                    (failed_at, is_damaged) = (Some(next), true);
+                }
+            }
         }
         shard
             .metrics

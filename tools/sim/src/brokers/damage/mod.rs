@@ -4,6 +4,8 @@
 pub mod files;
 mod misplacement;
 mod positions;
+mod rollback;
+mod verification;
 
 use std::time::Duration;
 
@@ -26,6 +28,9 @@ impl History {
             self.machines.iter().for_each(|it| it.snapshot_frequently());
         }
         self.advance(Duration::from_millis(random.u64(200..800)))?;
+        if random.u8(..8) == 0 {
+            return self.roll_back(random);
+        }
         let older = files::snapshot(&victim.disk());
         for _ in 0..random.u8(1..=2) {
             self.advance(Duration::from_millis(random.u64(..1_000)))?;

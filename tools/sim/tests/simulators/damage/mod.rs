@@ -1,6 +1,7 @@
 //! Damages the disks of a cluster, and checks that no record with an intact copy is lost.
 
 mod damaged_leader;
+mod differences;
 mod matrix;
 mod misplaced;
 mod restarts;
