@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use millrace_model::{BatchError, BatchHeader, Offset, RecordBatch};
 
+use crate::Progress;
 use crate::batches::{are_equal, next_offset, split};
 
 /// Maximum offsets of an empty batch.
@@ -23,7 +24,7 @@ const MAX_GAP: u64 = 1 << 46;
 pub enum Fault {
     /// The source has a message of Kafka before 0.11.
     #[error(
-        "the source's offset {base} has the message format {magic}, which cannot be copied; delete the records in that format at the source, or exclude the topic"
+        "the source's offset {base} has the message format {magic}, which cannot be copied; exclude the topic with `millctl mirror add --exclude`, delete it here if it exists, and copy it with MirrorMaker 2, which assigns new offsets"
     )]
     OldFormat {
         /// The offset.
@@ -101,6 +102,8 @@ pub struct Plan<'a> {
     pub lost: u64,
     /// The fault that follows the steps.
     pub fault: Option<Fault>,
+    /// Where the steps end.
+    pub progress: Progress,
 }
 
 /// The position of a copy.
@@ -176,6 +179,9 @@ impl Cursor {
             local,
         };
         planner.plan.fault = self.read(records, &mut planner).err();
+        if planner.end >= source.end {
+            planner.plan.progress = Progress::CaughtUp;
+        }
         planner.plan
     }
 

@@ -5,16 +5,21 @@
 //! | `cursor` | what a partition fetches and appends, and when it must stop |
 //! | `batches` | whether batches are valid, and whether two logs agree |
 //! | `session` | the incremental Fetch requests to one broker (KIP-227) |
-//! | `selection` | which topics, groups and settings are copied |
+//! | `append_time` | the time from which a copied batch's producer expires |
+//! | `selection`, `settings` | which topics, groups and settings are copied |
 //!
 //! **Invariant:** no decision removes a local record, except below the source's log start offset.
 
+mod append_time;
 mod batches;
 mod cursor;
 mod selection;
 mod session;
+mod settings;
 
+pub use append_time::{Progress, append_time};
 pub use batches::{Comparison, compare, empty_batch, split};
 pub use cursor::{Cursor, Fault, LocalLog, Plan, SourceOffsets, Step};
-pub use selection::{Pattern, SourceSettings, exclusion_reason};
+pub use selection::{Pattern, exclusion_reason};
 pub use session::{FetchPosition, FetchSession, SourcePartition};
+pub use settings::SourceSettings;

@@ -1,11 +1,7 @@
-//! Selects the topics, groups and settings of a source.
+//! Selects the topics and groups of a source.
 
-use millrace_kafka::DescribeConfigsResourceResult;
-use millrace_model::{MIRRORED_SETTINGS, SettingDefinition, TopicSettings, is_internal_topic};
+use millrace_model::is_internal_topic;
 use regex::{Regex, RegexBuilder};
-
-/// The `config_source` of a setting that the topic overrides.
-const TOPIC_CONFIG: i8 = 1;
 
 /// Maximum memory of a compiled pattern.
 const MAX_PATTERN_BYTES: usize = 4 << 20;
@@ -59,48 +55,6 @@ pub fn exclusion_reason(name: &str, is_internal: bool) -> Option<&'static str> {
         .then_some("it is internal to the source's brokers")
 }
 
-/// The settings of a source topic.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct SourceSettings {
-    /// The effective values to apply, in canonical form. Defaults are included, because a shorter
-    /// local retention would delete history.
-    pub copied: Vec<(String, String)>,
-    /// The topic's own settings that Millrace does not have.
-    pub unknown: Vec<String>,
-}
-
-impl SourceSettings {
-    /// Reads a topic's entries of a DescribeConfigs response.
-    ///
-    /// # Errors
-    /// The reason why the topic cannot be mirrored.
-    pub fn from_entries(entries: &[DescribeConfigsResourceResult]) -> Result<Self, String> {
-        let mut settings = Self::default();
-        for entry in entries {
-            let (name, Some(value)) = (&entry.name, &entry.value) else {
-                continue;
-            };
-            let is_override = entry.config_source == TOPIC_CONFIG;
-            if name == "delivery.delay.max.ms" && value != "0" {
-                return Err(
-                    "it has delayed delivery, whose waiting records cannot be fetched".into(),
-                );
-            } else if MIRRORED_SETTINGS.contains(&name.as_str()) {
-                let value = TopicSettings::canonical(name, value).map_err(|it| it.to_string())?;
-                settings.copied.push((name.clone(), value));
-            } else if is_override && SettingDefinition::find(name).is_none() {
-                settings.unknown.push(name.clone());
-            }
-        }
-        for required in ["cleanup.policy", "retention.ms"] {
-            if !settings.copied.iter().any(|(name, _)| name == required) {
-                return Err(format!("the source does not report its {required}"));
-            }
-        }
-        Ok(settings)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -120,27 +74,5 @@ mod tests {
         for invalid in ["*", "a)|(b"] {
             assert!(Pattern::parse(invalid).is_err(), "{invalid}");
         }
-    }
-
-    #[test]
-    fn defaults_are_copied_and_replication_stays_local() {
-        let entry = |name: &str, value: &str, config_source| DescribeConfigsResourceResult {
-            name: name.into(),
-            value: Some(value.into()),
-            config_source,
-            ..DescribeConfigsResourceResult::default()
-        };
-        let entries = [
-            entry("cleanup.policy", "delete", 5),
-            entry("retention.ms", "-1", 4),
-            entry("min.insync.replicas", "3", 1),
-            entry("vendor.own", "x", 1),
-            entry("vendor.default", "x", 5),
-        ];
-        let settings = SourceSettings::from_entries(&entries).unwrap();
-        assert_eq!(settings.copied.len(), 2);
-        assert_eq!(settings.copied[1], ("retention.ms".into(), "-1".into()));
-        assert_eq!(settings.unknown, ["vendor.own"]);
-        assert!(SourceSettings::from_entries(&entries[1..]).is_err());
     }
 }

@@ -382,7 +382,9 @@ impl AccessPlan {
         shard: &Shard,
         client: &mut SourceClient,
     ) -> Result<(), Rejection> {
-        let request = DescribeUserScramCredentialsRequest { users: None };
+        // Both forms ask for all users, but Kafka 4.4 does not answer a null list that it denies.
+        let users = Some(Vec::new());
+        let request = DescribeUserScramCredentialsRequest { users };
         let response = client.call_any(shard, request).await?;
         check(response.error_code, "DescribeUserScramCredentials", None)?;
         let cluster = shard.metadata().cluster();

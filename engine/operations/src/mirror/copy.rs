@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use millrace_kafka::PartitionData;
-use millrace_mirror::{Cursor, Fault, LocalLog, SourceOffsets, Step, empty_batch};
+use millrace_mirror::{
+    Cursor, Fault, LocalLog, Progress, SourceOffsets, Step, append_time, empty_batch,
+};
 use millrace_model::{
     ErrorCode, FRAME_ALIGN, FRAME_HEADER_LEN, FrameHeader, LeaderEpoch, LogId, MARKER_FRAME_LEN,
     MirrorStage, MirrorState, Offset, RecordBatch, Timestamp, TransactionFlow, TransactionMarker,
@@ -26,8 +28,8 @@ use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::metrics::Counter;
 use millrace_shard::notice::Signal;
 use millrace_shard::partition::{BatchInput, Partition, ProducedBatch, partition_name};
-use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{BlockedClients, UnavailablePartition};
+use millrace_shard::shard::{Shard, topic_settings_of};
 use millrace_shard::trace::Reception;
 
 use super::connection::check;
@@ -355,6 +357,8 @@ struct Attempt<'a> {
     end: Offset,
     /// The append time of the last frame.
     time: Timestamp,
+    /// Where the current response ends.
+    progress: Progress,
     failed: Rc<Signal<ErrorCode>>,
 }
 
@@ -392,6 +396,7 @@ impl<'a> Attempt<'a> {
             cursor: Cursor::new(end, last),
             end,
             time,
+            progress: Progress::Backlog,
             failed: Rc::default(),
         })
     }
@@ -421,6 +426,7 @@ impl<'a> Attempt<'a> {
         let source = source.ok_or_else(|| failure("the source reports invalid offsets"))?;
         let (records, local) = (data.records.into_bytes(), self.local(source));
         let plan = self.cursor.plan(&records, source, local);
+        self.progress = plan.progress;
         if !self.append_all(&plan.steps, records.len()).await? {
             return Ok(());
         }
@@ -491,13 +497,8 @@ impl<'a> Attempt<'a> {
                     .await?;
             }
             Step::Copy(batch) => {
-                // Old producers then expire as they have at the source.
-                let (now, time) = (clock::timestamp(), batch.header().largest_timestamp());
-                self.time = if time.0 < 0 {
-                    now
-                } else {
-                    time.max(self.time).min(now)
-                };
+                let largest = batch.header().largest_timestamp();
+                self.time = append_time(largest, self.time, clock::timestamp(), self.progress);
                 let len = batch.bytes().len();
                 self.append(BatchInput::Mirrored(batch, self.time), len, writes)
                     .await?;
@@ -533,8 +534,11 @@ impl<'a> Attempt<'a> {
     fn count_lost(&self, lost: u64) {
         // Kafka Streams deletes the records of its repartition topics as soon as it has processed them.
         let is_purged = || {
-            let name = self.shard.metadata().name(self.copy.log.topic);
-            name.ends_with("-repartition") && self.partition.log().settings().retention_ms.is_none()
+            let cluster = self.shard.metadata().cluster();
+            cluster.topic(self.copy.log.topic).is_some_and(|topic| {
+                topic.name.ends_with("-repartition")
+                    && topic_settings_of(self.shard, topic).retention_ms.is_none()
+            })
         };
         if lost > 0 && !is_purged() {
             millrace_log::error!(

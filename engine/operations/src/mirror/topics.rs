@@ -41,7 +41,7 @@ const TOPIC_RESOURCE_TYPE: i8 = 2;
 pub(super) struct SourceTopics {
     /// Has only those topics.
     pub(super) metadata: SourceMetadata,
-    settings: BTreeMap<String, Vec<(String, String)>>,
+    settings: BTreeMap<String, SourceSettings>,
     /// The local topics that can continue as mirror topics.
     adopted: Vec<TopicId>,
     /// The topics that should be copied and are not.
@@ -74,8 +74,7 @@ impl SourceTopics {
                 match check_origin(shard, client, &discovered.metadata, source, &local).await {
                     Ok(()) if adopts => discovered.adopted.push(local.id),
                     result => {
-                        let describe =
-                            |it: Rejection| format!("topic `{name}` is not copied: {}", it.message);
+                        let describe = |it: Rejection| not_copied(name, &it.message);
                         discovered.problems.extend(result.err().map(describe));
                         discovered.settings.remove(name);
                     }
@@ -146,8 +145,7 @@ impl SourceTopics {
                     None => &*access.insert(AccessPlan::of_acls(shard, client, definition).await),
                 };
                 if let Err(error) = plan.check_topic(shard, name) {
-                    let problem = format!("topic `{name}` is not copied: {}", error.message);
-                    self.problems.push(problem);
+                    self.problems.push(not_copied(name, &error.message));
                     continue;
                 }
             }
@@ -218,7 +216,7 @@ impl SourceTopics {
             if definition.is_halted || !included.matches(name) || excluded.matches(name) {
                 return false;
             }
-            let describe = |reason: &str| format!("topic `{}` is not copied: {reason}", visible(name, 300));
+            let describe = |reason: &str| not_copied(name, reason);
             if let Some(reason) = exclusion_reason(name, source.is_internal) {
                 self.notes.push(describe(reason));
                 return false;
@@ -264,23 +262,21 @@ impl SourceTopics {
             resources: names.iter().map(resource).collect(),
             ..DescribeConfigsRequest::default()
         };
-        for result in client.call_any(shard, request).await?.results {
-            let name = visible(&result.resource_name, 300);
-            let checked = check(result.error_code, "DescribeConfigs", None);
-            let checked = checked.map_err(|error| error.message);
-            match checked.and_then(|()| SourceSettings::from_entries(&result.configs)) {
-                Ok(SourceSettings { copied, unknown }) => {
-                    self.notes.extend(unknown.iter().map(|it| {
-                        format!(
-                            "topic `{name}`: Millrace has no setting {}",
-                            visible(it, 300)
-                        )
-                    }));
-                    self.settings.insert(result.resource_name, copied);
+        let results = client.call_any(shard, request).await?.results;
+        for name in names {
+            let result = results.iter().find(|it| it.resource_name == *name);
+            let result = result.ok_or_else(|| "the source omits its settings".to_owned());
+            let settings = result.and_then(|it| {
+                check(it.error_code, "DescribeConfigs", None).map_err(|error| error.message)?;
+                SourceSettings::from_entries(&it.configs)
+            });
+            match settings {
+                Ok(settings) => {
+                    let describe = |note: &String| describe_topic(name, &visible(note, 300));
+                    self.notes.extend(settings.notes.iter().map(describe));
+                    self.settings.insert(name.clone(), settings);
                 }
-                Err(reason) => self
-                    .problems
-                    .push(format!("topic `{name}` is not copied: {reason}")),
+                Err(reason) => self.problems.push(not_copied(name, &visible(&reason, 300))),
             }
         }
         Ok(())
@@ -292,14 +288,16 @@ struct TopicCopy<'a> {
     shard: &'a Rc<Shard>,
     name: &'a str,
     source: &'a MetadataResponseTopic,
-    settings: &'a [(String, String)],
+    settings: &'a SourceSettings,
 }
 
 impl TopicCopy<'_> {
     /// Returns the settings of a new local topic.
     fn overrides(&self, definition: &Definition) -> Result<Vec<(String, String)>, Rejection> {
         let (shard, local) = (self.shard, &definition.selection.settings);
-        let mut overrides = [self.settings, local].concat();
+        let mut initial = self.settings.initial.clone();
+        initial.retain(|(name, _)| local.iter().all(|it| it.0 != *name));
+        let mut overrides = [&self.settings.copied[..], &initial, local].concat();
         let settings = TopicSettings::resolve(&shard.metadata().defaults(), &overrides);
         let settings = settings.map_err(|error| failure(error.to_string()))?;
         let names = local.iter().map(|(name, _)| name);
@@ -342,7 +340,7 @@ impl TopicCopy<'_> {
                 .iter()
                 .any(|it| it.name == *name && it.value == *value)
         };
-        let changes = self.settings.iter().filter(differs).cloned();
+        let changes = self.settings.copied.iter().filter(differs).cloned();
         let changes = Vec::from_iter(changes.map(|(name, value)| ConfigChange {
             name,
             value: Some(value),
@@ -397,6 +395,14 @@ impl TopicCopy<'_> {
     fn partitions(&self) -> u32 {
         u32::try_from(self.source.partitions.len()).unwrap_or(u32::MAX)
     }
+}
+
+pub(super) fn not_copied(topic: &str, reason: &str) -> String {
+    format!("topic `{}` is not copied: {reason}", visible(topic, 300))
+}
+
+pub(super) fn describe_topic(topic: &str, message: &str) -> String {
+    format!("topic `{}`: {message}", visible(topic, 300))
 }
 
 fn replication(shard: &Shard, definition: &Definition) -> usize {

@@ -171,11 +171,7 @@ impl MetadataImage {
             let settings = resolve_topic_settings(&self.defaults(), topic);
             Rc::new(match kind {
                 Some(kind) => companion_settings(settings, kind),
-                // Frames are larger than the source's batches, and its log start offset is followed.
-                None if topic.mirror_stage().is_some() => TopicSettings {
-                    retention_bytes: None,
-                    ..settings
-                },
+                None if topic.mirror_stage().is_some() => settings.while_mirrored(),
                 None => settings,
             })
         }))

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use crate::{LeaderEpoch, ProducerId, Timestamp, TopicId};
+use crate::{LeaderEpoch, ProducerId, Timestamp, TopicId, TopicSettings};
 
 /// The internal override of a topic that is a mirror or has been.
 pub const MIRROR_STATE: &str = "mirror.state";
@@ -29,6 +29,23 @@ pub const MIRRORED_SETTINGS: [&str; 17] = [
     "retention.ms",
     "segment.ms",
 ];
+
+impl TopicSettings {
+    /// Returns the settings of the log while its topic is a mirror. The log follows the source's log
+    /// start offset instead of its own retention, which would cut other segments at other times and
+    /// delete records that the source still serves. A tiered log evicts as usual.
+    #[must_use]
+    pub fn while_mirrored(self) -> Self {
+        let declared = |limit: Option<u64>| limit.and_then(|it| it.try_into().ok()).unwrap_or(-1);
+        Self {
+            local_retention_ms: declared(self.local_retention_limit_ms()),
+            local_retention_bytes: declared(self.local_retention_limit_bytes()),
+            retention_ms: None,
+            retention_bytes: None,
+            ..self
+        }
+    }
+}
 
 /// The stages of a mirror topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
