@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use millrace_console::mirror::AccessChanges;
+use millrace_console::mirror::{self, AccessChanges, Account, Outcome};
 use millrace_kafka::{
     AclCreation, AlterQuotaEntry, AlterQuotaOperation, DescribeAclsRequest,
     DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
@@ -42,6 +42,8 @@ const ACLS_PER_COMMAND: usize = 500;
 pub(super) struct AccessPlan {
     add: Vec<Acl>,
     remove: Vec<Acl>,
+    /// The number of ACLs that both clusters have.
+    equal: usize,
     quotas: BTreeMap<QuotaEntity, Vec<QuotaChange>>,
     warnings: Vec<String>,
     /// Why the ACLs could not be compared.
@@ -88,6 +90,60 @@ pub(super) async fn follow(
         );
     }
     problems
+}
+
+/// Records how the ACLs and quotas differ from the source's, if the mirror selects them.
+pub(super) async fn account(
+    shard: &Shard,
+    client: &mut SourceClient,
+    definition: &Definition,
+    account: &mut Account,
+) -> Result<(), Rejection> {
+    const SUBJECT: mirror::Subject = mirror::Subject::Access;
+    let Some((owner, _)) = &definition.owner else {
+        return Ok(());
+    };
+    let owner: Principal = owner.parse().map_err(|_| failure("the owner is invalid"))?;
+    let mut plan = AccessPlan::compare(shard, client, &owner).await;
+    account.count(SUBJECT, Outcome::Copied, plan.equal);
+    let mut remedy = "";
+    if is_cutting_over(shard, &client.name) {
+        // A cut-over revokes Write at the source.
+        let count = plan.add.len() + plan.remove.len();
+        let is_write =
+            |it: &Acl, permission| (it.operation, it.permission) == (Operation::Write, permission);
+        plan.add.retain(|it| !is_write(it, Permission::Deny));
+        plan.remove.retain(|it| !is_write(it, Permission::Allow));
+        account.count(
+            SUBJECT,
+            Outcome::Skipped,
+            count - plan.add.len() - plan.remove.len(),
+        );
+        remedy = "; make this change yourself, because they are not copied during a cut-over";
+    }
+    let report = plan.report();
+    account.count(
+        SUBJECT,
+        Outcome::Missing,
+        report.count - report.changes.len(),
+    );
+    for change in report.changes {
+        let message = format!("ACLs and quotas differ from the source's: {change}{remedy}");
+        account.record(SUBJECT, Outcome::Missing, message);
+    }
+    if let Some(reason) = plan.acl_error.filter(|_| !plan.is_source_open) {
+        account.record(
+            SUBJECT,
+            Outcome::Invisible,
+            format!("ACLs are not compared: {reason}"),
+        );
+    }
+    for warning in report.warnings {
+        if account.findings.iter().all(|it| it.message != warning) {
+            account.record(SUBJECT, Outcome::Warning, warning);
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether some topic from the source `mirror` is draining, sealing or promoted.
@@ -312,8 +368,20 @@ impl AccessPlan {
                 })?);
             }
         }
+        let is_numeric = |it: &&Acl| {
+            let name = it.principal.strip_prefix("User:");
+            name.is_some_and(|name| name.parse::<u64>().is_ok())
+        };
+        self.warnings.extend(desired.iter().find(is_numeric).map(|it| {
+            format!(
+                "the source's ACLs have numeric principals such as {}, as Confluent Cloud reports its accounts; they are copied as they are, and apply only to users with those names",
+                it.principal
+            )
+        }));
         for acl in shard.metadata().cluster().acls() {
-            if !desired.remove(&**acl) && acl.principal != owner {
+            if desired.remove(&**acl) {
+                self.equal += 1;
+            } else if acl.principal != owner {
                 self.remove.push(Acl::clone(acl));
             }
         }

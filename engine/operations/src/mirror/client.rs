@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** every connection has proved the cluster ID with which the mirror was created.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_config::config::ClientSettings;
@@ -72,18 +72,45 @@ impl SourceClient {
         highest: i16,
         request: R,
     ) -> Result<R::Response, Rejection> {
-        let mut connection = match self.connections.remove(address) {
-            Some(connection) => connection,
-            None => Box::pin(connect(shard, &self.name, address)).await?,
-        };
+        let mut connection = self.take_connection(shard, address).await?;
         let response = connection.call_up_to(highest, request).await?;
         self.connections.insert(address.clone(), connection);
         Ok(response)
     }
 
-    /// Returns the version of an API on the open connection to a broker.
-    pub(super) fn version<R: Call>(&self, address: &Address) -> Option<i16> {
-        self.connections.get(address)?.version(R::API)
+    /// Sends many requests to one broker, and returns the responses in order.
+    pub(super) async fn call_all<R: Call>(
+        &mut self,
+        shard: &Shard,
+        address: &Address,
+        requests: Vec<R>,
+    ) -> Result<Vec<R::Response>, Rejection> {
+        if requests.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut connection = self.take_connection(shard, address).await?;
+        let requests = requests.into_iter().map(Into::into).collect();
+        let responses = connection.call_all(requests).await?;
+        self.connections.insert(address.clone(), connection);
+        Ok(responses.into_iter().map(R::response).collect())
+    }
+
+    /// Returns the version of an API that is used with a broker.
+    pub(super) async fn version<R: Call>(
+        &mut self,
+        shard: &Shard,
+        address: &Address,
+    ) -> Result<Option<i16>, Rejection> {
+        let connection = self.take_connection(shard, address).await?;
+        let version = connection.version(R::API);
+        self.connections.insert(address.clone(), connection);
+        Ok(version)
+    }
+
+    /// Returns whether no connected broker lacks this version of an API.
+    pub(super) fn supports<R: Call>(&self, version: i16) -> bool {
+        let mut connections = self.connections.values();
+        connections.all(|it| it.version(R::API) >= Some(version))
     }
 
     /// Returns the metadata of these topics, or of all.
@@ -150,24 +177,51 @@ impl SourceClient {
         metadata: &SourceMetadata,
         timestamp: i64,
     ) -> Offsets {
-        let mut by_leader = BTreeMap::<i32, Vec<SourcePartition>>::new();
-        for (name, topic) in &metadata.topics {
+        let partitions = metadata.topics.iter().flat_map(|(name, topic)| {
             let name = Arc::<str>::from(name.as_str());
-            for it in &topic.partitions {
-                let leader_partitions = by_leader.entry(it.leader_id).or_default();
-                leader_partitions.push((name.clone(), it.partition_index));
+            let partitions = topic.partitions.iter();
+            partitions.map(move |it| (name.clone(), it.partition_index))
+        });
+        self.offsets_in(shard, metadata, partitions.collect(), timestamp)
+            .await
+    }
+
+    /// Looks up a timestamp in some partitions of `metadata`.
+    pub(super) async fn offsets_in(
+        &mut self,
+        shard: &Shard,
+        metadata: &SourceMetadata,
+        partitions: BTreeSet<SourcePartition>,
+        timestamp: i64,
+    ) -> Offsets {
+        let mut by_leader = BTreeMap::<&Address, Vec<SourcePartition>>::new();
+        for partition in partitions {
+            if let Some(topic) = metadata.topics.get(&*partition.0)
+                && let Ok((address, _)) = metadata.leader(topic, partition.1)
+            {
+                by_leader.entry(address).or_default().push(partition);
             }
         }
         let mut offsets = Offsets::new();
-        for (leader, partitions) in by_leader {
+        for (address, partitions) in by_leader {
             let request = offsets_request(&partitions, timestamp);
-            if let Some(address) = metadata.brokers.get(&leader)
-                && let Ok(response) = self.call(shard, address, request).await
-            {
+            if let Ok(response) = self.call(shard, address, request).await {
                 offsets.extend(offsets_of(response));
             }
         }
         offsets
+    }
+
+    /// Takes the connection to a broker, which is returned only after a successful call.
+    async fn take_connection(
+        &mut self,
+        shard: &Shard,
+        address: &Address,
+    ) -> Result<Connection, Rejection> {
+        match self.connections.remove(address) {
+            Some(connection) => Ok(connection),
+            None => Box::pin(connect(shard, &self.name, address)).await,
+        }
     }
 }
 
@@ -182,11 +236,13 @@ impl SourceMetadata {
             ErrorCode::from_i16(it.error_code) != ErrorCode::UnknownTopicOrPartition
         };
         let topic = self.topics.get(name).filter(exists);
-        let topic = topic.ok_or_else(|| failure("the source no longer has the topic"))?;
+        let topic = topic.ok_or_else(|| {
+            failure("the source no longer has the topic; `millctl mirror failover` with --topics keeps this copy, and `millctl topic delete` discards it")
+        })?;
         check(topic.error_code, "Metadata", None)?;
         if expected != TopicId::default() && topic.topic_id != expected {
             return Err(failure(
-                "the source has recreated the topic; `millctl mirror resync` replaces this copy",
+                "the source has recreated the topic; `millctl mirror resync` replaces this copy, and `failover` keeps it",
             ));
         }
         Ok(topic)

@@ -1,4 +1,4 @@
-//! A connection to one broker of a source, with one request in flight.
+//! A connection to one broker of a source, with one request or one series of requests in flight.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
@@ -30,10 +30,11 @@ const MAX_RESPONSE_LEN: usize = MAX_BATCH_LEN + (16 << 20);
 const MAX_QUOTED: usize = 300;
 
 /// Later versions of these APIs add only what a mirror does not use.
-const HIGHEST_VERSIONS: [(ApiKey, i16); 2] = [(ApiKey::Fetch, 13), (ApiKey::OffsetFetch, 7)];
+const HIGHEST_VERSIONS: [(ApiKey, i16); 2] = [(ApiKey::Fetch, 13), (ApiKey::OffsetFetch, 9)];
 
-/// The Fetch version of Kafka 2.1, which checks leader epochs and returns every codec.
-const LOWEST_FETCH_VERSION: i16 = 10;
+/// The bytes of requests that are sent before their responses are read. They fit in the sockets'
+/// buffers, so sending cannot wait for a source that itself waits until its responses are read.
+const PIPELINE_BYTES: usize = 16 << 10;
 
 /// A host and a port.
 pub(super) type Address = (String, u16);
@@ -46,6 +47,8 @@ pub(super) struct Connection {
     settings: ClientSettings,
     versions: Versions,
     correlation_id: i32,
+    /// The start of the next responses.
+    received: BytesMut,
     /// When the login must be repeated (KIP-368).
     login_due: Option<Instant>,
     pub(super) cluster_id: String,
@@ -66,6 +69,7 @@ impl Connection {
             settings: settings.clone(),
             versions: Versions::default(),
             correlation_id: 0,
+            received: BytesMut::new(),
             login_due: None,
             cluster_id: String::new(),
         };
@@ -73,8 +77,8 @@ impl Connection {
         let api_versions = api_versions.map_err(with_protocol_hint)?;
         check(api_versions.error_code, "ApiVersions", None)?;
         this.versions = Versions::negotiate(&api_versions, &HIGHEST_VERSIONS);
-        if this.versions.of(ApiKey::Fetch) < Some(LOWEST_FETCH_VERSION) {
-            return Err(this.error("a source must support Fetch version 10, as Kafka 2.1 does"));
+        if this.versions.of(ApiKey::Fetch).is_none() {
+            return Err(this.error("a source must support Fetch version 4 or later"));
         }
         this.log_in().await?;
         let request = MetadataRequest {
@@ -100,10 +104,35 @@ impl Connection {
         highest: i16,
         request: R,
     ) -> Result<R::Response, Rejection> {
-        if self.login_due.is_some_and(|due| now() >= due) {
-            Box::pin(self.log_in()).await?;
-        }
+        self.renew_login().await?;
         self.send(highest, request.into()).await.map(R::response)
+    }
+
+    /// Sends requests without waiting for each response, and returns the responses in order.
+    pub(super) async fn call_all(
+        &mut self,
+        requests: Vec<Request>,
+    ) -> Result<Vec<Response>, Rejection> {
+        let (mut requests, mut responses) = (requests.iter().peekable(), Vec::new());
+        while requests.peek().is_some() {
+            self.renew_login().await?;
+            let (mut bytes, mut headers) = (Vec::new(), Vec::new());
+            while let Some(request) = requests.next_if(|_| bytes.len() < PIPELINE_BYTES) {
+                headers.push(self.encode(i16::MAX, request, &mut bytes)?);
+            }
+            self.write(&bytes).await?;
+            for header in &headers {
+                responses.push(self.read(header).await?);
+            }
+        }
+        Ok(responses)
+    }
+
+    async fn renew_login(&mut self) -> Result<(), Rejection> {
+        match self.login_due.is_some_and(|due| now() >= due) {
+            true => Box::pin(self.log_in()).await,
+            false => Ok(()),
+        }
     }
 
     async fn log_in(&mut self) -> Result<(), Rejection> {
@@ -144,6 +173,18 @@ impl Connection {
     }
 
     async fn send(&mut self, highest: i16, request: Request) -> Result<Response, Rejection> {
+        let mut bytes = Vec::new();
+        let header = self.encode(highest, &request, &mut bytes)?;
+        self.write(&bytes).await?;
+        self.read(&header).await
+    }
+
+    fn encode(
+        &mut self,
+        highest: i16,
+        request: &Request,
+        bytes: &mut Vec<u8>,
+    ) -> Result<RequestHeader, Rejection> {
         let api = request.api();
         let Some(version) = self.version(api).map(|it| it.min(highest)) else {
             return Err(self.error(format!("it does not support {}", api.name())));
@@ -155,19 +196,31 @@ impl Connection {
             correlation_id: self.correlation_id,
             client_id: Some(self.settings.client_id.clone()),
         };
-        let bytes = encode_request_contiguous(&header, &request).map_err(|it| self.error(it))?;
-        let sent = with_timeout(READ_TIMEOUT, self.stream.send(&bytes)).await;
-        sent.map_err(|reason| self.error(reason))?;
+        let frame = encode_request_contiguous(&header, request).map_err(|it| self.error(it))?;
+        bytes.extend_from_slice(&frame);
+        Ok(header)
+    }
+
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), Rejection> {
+        let sent = with_timeout(READ_TIMEOUT, self.stream.send(bytes)).await;
+        sent.map_err(|reason| self.error(reason))
+    }
+
+    async fn read(&mut self, request: &RequestHeader) -> Result<Response, Rejection> {
         let frame = self.receive().await.map_err(|reason| self.error(reason))?;
-        match decode_response(api, version, frame) {
-            Ok((id, response)) if id == self.correlation_id => Ok(response),
+        let api = request.api;
+        match decode_response(api, request.version, frame) {
+            Ok((id, response)) if id == request.correlation_id => Ok(response),
             Ok(_) => Err(self.error("a response does not match its request")),
             Err(error) => Err(self.error(format!("malformed {} response: {error}", api.name()))),
         }
     }
 
     async fn receive(&mut self) -> Result<Bytes, String> {
-        let mut frame = BytesMut::with_capacity(4 << 10);
+        let mut frame = std::mem::take(&mut self.received);
+        if frame.is_empty() {
+            frame.reserve(4 << 10);
+        }
         while frame.len() < FRAME_LEN_LEN {
             with_timeout(READ_TIMEOUT, self.stream.receive(&mut frame)).await?;
         }
@@ -180,6 +233,10 @@ impl Connection {
         frame.reserve(len.saturating_sub(frame.len()));
         while frame.len() < len {
             with_timeout(READ_TIMEOUT, self.stream.receive(&mut frame)).await?;
+        }
+        // An empty rest would keep the response's memory.
+        if frame.len() > len {
+            self.received = frame.split_off(len);
         }
         Ok(frame.freeze())
     }

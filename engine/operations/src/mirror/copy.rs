@@ -21,7 +21,7 @@ use millrace_model::{
 use millrace_replication::Rejection;
 use millrace_replication::cluster::MirrorChange;
 use millrace_replication::partition::Acks;
-use millrace_runtime::{Sleep, now, sleep};
+use millrace_runtime::{Sleep, elapsed, now, sleep};
 use millrace_shard::budget::{MemoryBudget, Permit};
 use millrace_shard::clock;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
@@ -67,6 +67,8 @@ pub(super) struct PartitionCopy {
     source: Cell<Option<SourceOffsets>>,
     is_caught_up: Cell<bool>,
     caught_up_at: Cell<Timestamp>,
+    /// When the last batch was appended.
+    copied_at: Cell<Option<Instant>>,
     is_advancing_start: Cell<bool>,
     /// The current error, and the time of the first in its series.
     problem: RefCell<Option<(Timestamp, String)>>,
@@ -105,6 +107,7 @@ impl PartitionCopy {
             source: Cell::default(),
             is_caught_up: Cell::default(),
             caught_up_at: Cell::new(state.since),
+            copied_at: Cell::default(),
             is_advancing_start: Cell::default(),
             problem: RefCell::default(),
             is_unverified: Cell::default(),
@@ -157,6 +160,11 @@ impl PartitionCopy {
         self.caught_up_at
             .get()
             .max(confirmed_at.unwrap_or_default())
+    }
+
+    /// Returns the time since the last batch was appended.
+    pub(super) fn idle_ms(&self) -> Option<u64> {
+        Some(elapsed(self.copied_at.get()?).as_millis() as u64)
     }
 
     /// Returns the lag as of the last response.
@@ -459,9 +467,10 @@ impl<'a> Attempt<'a> {
         if steps.is_empty() {
             return Ok(true);
         }
-        let (deadline, shard) = (now() + APPEND_TIMEOUT, self.shard);
+        let (started_at, shard) = (now(), self.shard);
+        self.copy.copied_at.set(Some(started_at));
         let timed_out = async {
-            Sleep::until(deadline).await;
+            Sleep::until(started_at + APPEND_TIMEOUT).await;
             Ok(false)
         };
         let append = async {

@@ -7,16 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use millrace_console::mirror::GroupCopy;
+use millrace_console::mirror::{Account, GroupCopy, Outcome, Subject};
 use millrace_groups::share::StartOffset;
 use millrace_groups::{
     Client, ClientOffset, CommitOffset, CommittedOffset, FetchOffsets, PartitionCommit, Request,
     Response,
 };
-use millrace_kafka::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup, ListGroupsRequest,
-    ListedGroup, OffsetFetchRequest,
-};
+use millrace_kafka::ListedGroup;
+use millrace_latency::display::visible;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
 use millrace_replication::Rejection;
 use millrace_shard::join;
@@ -24,19 +22,17 @@ use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
 use super::client::{SourceClient, SourceMetadata};
-use super::connection::{Address, check};
-use super::definition::MirrorTopic;
-use super::failure;
+use super::definition::{MirrorTopic, pattern};
+use super::expiry::{self, Backlog};
 use super::peers::{self, PeerQuery, PeerResponse, Positions, as_broker};
+use super::source_groups::{self, FetchedOffset, is_active, is_share_group};
+use super::{failure, group_settings, visibility};
 use crate::coordinator::groups::Groups;
 use crate::operations::share_groups;
 
 /// Maximum offsets per commit, and groups that are committed concurrently.
 const OFFSETS_PER_COMMIT: usize = 200;
-const CONCURRENT_GROUPS: usize = 32;
-
-/// The first OffsetFetch version that waits for transactions.
-const STABLE_OFFSETS_VERSION: i16 = 7;
+const CONCURRENT_GROUPS: usize = 128;
 
 /// A partition, its offset and the offset's metadata.
 type GroupOffset = (u32, u64, String);
@@ -86,46 +82,117 @@ struct SourceGroup<'a> {
     topics: Vec<(&'a MirrorTopic, Vec<GroupOffset>)>,
 }
 
-/// Returns the source's groups with their coordinators.
-pub(super) async fn list(
-    shard: &Shard,
-    client: &mut SourceClient,
-    metadata: &SourceMetadata,
-    problems: &mut Vec<String>,
-) -> Vec<(Address, ListedGroup)> {
-    let mut groups = Vec::new();
-    for address in metadata.brokers.values() {
-        let listed = client
-            .call(shard, address, ListGroupsRequest::default())
-            .await;
-        match listed.and_then(|it| check(it.error_code, "ListGroups", None).map(|()| it.groups)) {
-            Ok(listed) => groups.extend(listed.into_iter().map(|it| (address.clone(), it))),
-            Err(error) => problems.push(format!("some groups are not copied: {}", error.message)),
-        }
-    }
-    groups
+/// The groups to copy.
+#[derive(Clone, Copy)]
+pub(super) enum GroupSelection<'a> {
+    /// The mirror's pattern.
+    Pattern(&'a str),
+    Names(&'a [String]),
 }
 
-/// Copies the offsets that the selected groups have in `topics`. Adds to `problems` if some groups
-/// could not be listed.
+/// What a copy of groups includes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    Offsets,
+    /// Also the settings, the groups that are invisible, and the backlogs that may expire.
+    Everything,
+}
+
+/// The result of one copy of groups.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct GroupRound {
+    pub(super) copies: Vec<GroupCopy>,
+    /// Why some groups could not be listed.
+    pub(super) problems: Vec<String>,
+    /// The account of the offsets.
+    pub(super) offsets: Account,
+    /// The account of what only [`Depth::Everything`] includes.
+    pub(super) others: Account,
+}
+
+impl GroupRound {
+    pub(super) fn new(copies: Vec<GroupCopy>, problems: Vec<String>, others: Account) -> Self {
+        let mut offsets = Account::default();
+        for problem in &problems {
+            offsets.record(Subject::Groups, Outcome::Invisible, problem.clone());
+        }
+        for it in &copies {
+            let name = || visible(&it.group, 300);
+            if let Some(reason) = &it.failure {
+                let message = format!("group `{}` is not copied: {reason}", name());
+                offsets.record(Subject::Groups, Outcome::Missing, message);
+            } else if let Some(message) = outdated_message(it) {
+                offsets.count(Subject::Groups, Outcome::Skipped, 1);
+                offsets.record(Subject::Groups, Outcome::Warning, message);
+            } else if it.stopped > 0 {
+                let message = format!(
+                    "group `{}` has offsets in a topic whose copy has stopped, so they do not follow the source",
+                    name()
+                );
+                offsets.count(Subject::Groups, Outcome::Skipped, 1);
+                offsets.record(Subject::Groups, Outcome::Warning, message);
+            } else if it.offsets == it.kept {
+                offsets.count(Subject::Groups, Outcome::Skipped, 1);
+            } else {
+                offsets.count(Subject::Groups, Outcome::Copied, 1);
+            }
+        }
+        Self {
+            copies,
+            problems,
+            offsets,
+            others,
+        }
+    }
+
+    pub(super) fn account(&self) -> Account {
+        let mut account = self.offsets.clone();
+        account.add(&self.others);
+        account
+    }
+}
+
+pub(super) fn outdated_message(copy: &GroupCopy) -> Option<String> {
+    (copy.outdated > 0).then(|| {
+        let name = visible(&copy.group, 300);
+        format!("group `{name}` is in use in this cluster, and some of its offsets are behind the source's")
+    })
+}
+
+/// Copies the offsets that the selected groups have in `topics`.
 pub(super) async fn copy(
     shard: &Rc<Shard>,
     client: &mut SourceClient,
     topics: &[MirrorTopic],
-    is_selected: &dyn Fn(&str) -> bool,
-    problems: &mut Vec<String>,
-) -> Result<Vec<GroupCopy>, Rejection> {
+    selection: GroupSelection<'_>,
+    depth: Depth,
+) -> Result<GroupRound, Rejection> {
+    let is_selected: Box<dyn Fn(&str) -> bool + '_> = match selection {
+        GroupSelection::Names(names) => Box::new(move |name| names.iter().any(|it| it == name)),
+        GroupSelection::Pattern(text) => {
+            let selected = pattern(text)?;
+            Box::new(move |name| selected.matches(name))
+        }
+    };
     let topics = Vec::from_iter(topics.iter().filter(|it| !it.state.stage.is_sealed()));
     let names = topics.iter().map(|it| it.topic.name.to_string());
     let metadata = client.metadata(shard, Some(names.collect())).await?;
     let topics = BTreeMap::from_iter(topics.into_iter().map(|it| (&*it.topic.name, it)));
 
-    let mut groups = Vec::new();
-    for (address, listed) in list(shard, client, &metadata, problems).await {
-        if is_selected(&listed.group_id) {
-            let mut group = SourceGroup::new(&listed);
-            let fetched = group.fetch(shard, client, &address, &topics).await;
-            group.report.failure = fetched.err().map(|it| it.message);
+    let (mut groups, mut problems, mut others) = (Vec::new(), Vec::new(), Account::default());
+    let mut coordinators =
+        source_groups::list(shard, client, &metadata, &is_selected, &mut problems).await;
+    for coordinator in &mut coordinators {
+        if depth == Depth::Everything {
+            coordinator.read_states(shard, client).await;
+        }
+        let offsets = coordinator.offsets(shard, client).await;
+        for (listed, fetched) in coordinator.groups.iter().zip(offsets) {
+            let mut group = SourceGroup::new(listed);
+            group.report.failure = fetched.as_ref().err().map(|it| it.message.clone());
+            for (topic, offsets) in fetched.unwrap_or_default() {
+                group.add(topics.get(&*topic).copied(), offsets);
+            }
             group.omit_stopped_topics(&metadata);
             groups.push(group);
         }
@@ -139,94 +206,75 @@ pub(super) async fn copy(
         );
     }
     let positions = peers::positions(shard, logs.into_iter().collect()).await;
+    if depth == Depth::Everything {
+        let backlogs = Vec::from_iter(groups.iter().flat_map(|it| it.backlogs(&positions)));
+        expiry::check(shard, client, &metadata, &backlogs, &mut others).await;
+    }
     let commits = groups.into_iter().map(|it| it.commit(shard, &positions));
-    Ok(join::all(commits, CONCURRENT_GROUPS).await)
+    let copies = join::all(commits, CONCURRENT_GROUPS).await;
+    if depth == Depth::Everything {
+        let settings =
+            group_settings::read(shard, client, &coordinators, &is_selected, &mut others);
+        let settings = settings.await?;
+        let in_use =
+            BTreeSet::from_iter(copies.iter().filter(|it| it.kept > 0).map(|it| &*it.group));
+        group_settings::apply(shard, settings, &|it| in_use.contains(it), &mut others).await;
+        if let GroupSelection::Pattern(text) = selection
+            && problems.is_empty()
+        {
+            let listed = copies.iter().map(|it| &*it.group).collect();
+            visibility::check_groups(shard, client, text, &listed, &mut others).await?;
+        }
+    }
+    Ok(GroupRound::new(copies, problems, others))
 }
 
 impl<'a> SourceGroup<'a> {
     fn new(listed: &ListedGroup) -> Self {
-        let is_empty = ["", "Empty", "Dead"].contains(&listed.group_state.as_str());
         Self {
             report: GroupCopy {
                 group: listed.group_id.clone(),
-                is_active_at_source: !is_empty,
+                is_active_at_source: is_active(listed),
                 ..GroupCopy::default()
             },
-            is_share_group: listed.protocol_type == "share",
+            is_share_group: is_share_group(listed),
             topics: Vec::new(),
         }
     }
 
-    async fn fetch(
-        &mut self,
-        shard: &Shard,
-        client: &mut SourceClient,
-        coordinator: &Address,
-        topics: &BTreeMap<&str, &'a MirrorTopic>,
-    ) -> Result<(), Rejection> {
-        let group_id = self.report.group.clone();
-        if self.is_share_group {
-            let group = DescribeShareGroupOffsetsRequestGroup {
-                group_id,
-                topics: None,
-            };
-            let request = DescribeShareGroupOffsetsRequest {
-                groups: vec![group],
-            };
-            for group in client.call(shard, coordinator, request).await?.groups {
-                check(group.error_code, "DescribeShareGroupOffsets", None)?;
-                for topic in group.topics {
-                    let offsets = topic.partitions.into_iter();
-                    let offsets = offsets
-                        .map(|it| (it.partition_index, it.error_code, it.start_offset, None));
-                    self.add(topics.get(&*topic.topic_name).copied(), offsets);
-                }
-            }
-            return Ok(());
-        }
-        let version = client.version::<OffsetFetchRequest>(coordinator);
-        let request = OffsetFetchRequest {
-            group_id,
-            topics: None,
-            require_stable: version.is_none_or(|it| it >= STABLE_OFFSETS_VERSION),
-            ..OffsetFetchRequest::default()
-        };
-        let response = client.call(shard, coordinator, request).await?;
-        check(response.error_code, "OffsetFetch", None)?;
-        for topic in response.topics {
-            let offsets = topic.partitions.into_iter();
-            let offsets = offsets.map(|it| {
-                (
-                    it.partition_index,
-                    it.error_code,
-                    it.committed_offset,
-                    it.metadata,
-                )
-            });
-            self.add(topics.get(&*topic.name).copied(), offsets);
-        }
-        Ok(())
-    }
-
-    /// Adds entries of a partition, an error code, an offset and its metadata.
-    fn add(
-        &mut self,
-        topic: Option<&'a MirrorTopic>,
-        entries: impl Iterator<Item = (i32, i16, i64, Option<String>)>,
-    ) {
+    fn add(&mut self, topic: Option<&'a MirrorTopic>, entries: Vec<FetchedOffset>) {
         let Some(topic) = topic else { return };
         let mut offsets = Vec::new();
-        for (index, code, offset, metadata) in entries {
-            match (u32::try_from(index), u64::try_from(offset)) {
-                _ if code != 0 => self.report.pending += 1,
+        for it in entries {
+            match (u32::try_from(it.partition), u64::try_from(it.offset)) {
+                _ if it.error_code != 0 => self.report.pending += 1,
                 (Ok(index), Ok(offset)) => {
-                    offsets.push((index, offset, metadata.unwrap_or_default()))
+                    offsets.push((index, offset, it.metadata.unwrap_or_default()))
                 }
                 _ => continue,
             }
             self.report.offsets += 1;
         }
         self.topics.push((topic, offsets));
+    }
+
+    /// Returns the offsets at which the group would read a copied record.
+    fn backlogs(&self, positions: &Positions) -> Vec<Backlog<'_>> {
+        let mut backlogs = Vec::new();
+        for (topic, offsets) in &self.topics {
+            for &(partition, offset, _) in offsets {
+                let position = log_of(topic, partition).and_then(|log| positions.get(&log));
+                if matches!(position, Some(Ok(it)) if (it.start..it.copied).contains(&offset)) {
+                    backlogs.push(Backlog {
+                        group: &self.report.group,
+                        topic,
+                        partition,
+                        offset,
+                    });
+                }
+            }
+        }
+        backlogs
     }
 
     /// Counts the offsets in topics that are not being copied as behind. Those in a recreated topic
@@ -238,6 +286,7 @@ impl<'a> SourceGroup<'a> {
             let is_copied = is_same && it.state.stage.copies();
             if !is_copied {
                 report.behind += offsets.len();
+                report.stopped += offsets.len();
             }
             is_copied
         });

@@ -242,23 +242,32 @@ impl Link {
 
 type FetchedPartition = (SourcePartition, PartitionData, Rc<Mailbox>);
 
-/// Looks up the offsets that a response with `OFFSET_OUT_OF_RANGE` lacks.
+/// Looks up the offsets that a response lacks: both with `OFFSET_OUT_OF_RANGE`, and the log start
+/// offset in Fetch version 4.
 async fn add_bounds(
     connection: &mut Connection,
     results: &mut [FetchedPartition],
 ) -> Result<(), Rejection> {
     let is_outside = |it: &PartitionData| it.error_code == ErrorCode::OffsetOutOfRange as i16;
-    let outside = results.iter().filter(|(_, data, _)| is_outside(data));
-    let mut outside = Vec::from_iter(outside.map(|(partition, ..)| partition.clone()));
-    if outside.is_empty() {
-        return Ok(());
-    }
-    outside.sort();
-    let starts = offsets_of(connection.call(offsets_request(&outside, EARLIEST)).await?);
-    let ends = offsets_of(connection.call(offsets_request(&outside, LATEST)).await?);
-    for (partition, data, _) in results.iter_mut().filter(|(_, data, _)| is_outside(data)) {
-        data.log_start_offset = starts.get(partition).map_or(-1, |it| it.0.cast_signed());
-        data.high_watermark = ends.get(partition).map_or(-1, |it| it.0.cast_signed());
+    for timestamp in [EARLIEST, LATEST] {
+        let is_lacking = |it: &PartitionData| {
+            is_outside(it) || timestamp == EARLIEST && it.error_code == 0 && it.log_start_offset < 0
+        };
+        let lacking = results.iter().filter(|(_, data, _)| is_lacking(data));
+        let mut lacking = Vec::from_iter(lacking.map(|(partition, ..)| partition.clone()));
+        if lacking.is_empty() {
+            break;
+        }
+        lacking.sort();
+        let request = offsets_request(&lacking, timestamp);
+        let offsets = offsets_of(connection.call(request).await?);
+        for (partition, data, _) in results.iter_mut().filter(|(_, data, _)| is_lacking(data)) {
+            let offset = offsets.get(partition).map_or(-1, |it| it.0.cast_signed());
+            match timestamp {
+                EARLIEST => data.log_start_offset = offset,
+                _ => data.high_watermark = offset,
+            }
+        }
     }
     Ok(())
 }

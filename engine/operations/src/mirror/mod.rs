@@ -6,28 +6,36 @@
 //! | `source`, `link` | a shard's leader lookups, and its fetch session with one broker |
 //! | `copy` | the task of a partition that this shard leads |
 //! | `peers` | queries to the leaders and coordinators of this cluster |
-//! | `definition`, `topics`, `groups`, `access` | what a mirror copies besides records |
+//! | `definition`, `topics`, `groups`, `group_settings`, `access` | what a mirror copies besides records |
+//! | `source_groups` | the batched requests for the source's groups |
 //! | `supervisor` | repeats that on the active broker with the lowest ID |
-//! | `requests`, `status`, `promotion`, `verify` | the commands |
+//! | `account`, `visibility`, `expiry` | what is copied, skipped, missing or invisible |
+//! | `requests`, `plan`, `status`, `promotion`, `verify` | the commands |
 //!
 //! **Invariant:** no request changes the source.
 //! **Invariant:** a broker without mirrors runs no task of this module.
 
 mod access;
+mod account;
 mod client;
 mod connection;
 mod copy;
 mod definition;
+mod expiry;
+mod group_settings;
 mod groups;
 mod link;
 mod peers;
+mod plan;
 mod promotion;
 mod requests;
 mod source;
+mod source_groups;
 mod status;
 mod supervisor;
 mod topics;
 mod verify;
+mod visibility;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;

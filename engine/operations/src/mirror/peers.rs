@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_console::mirror::Verification;
+use millrace_console::mirror::{GroupCopy, Verification};
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, ShardId};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
@@ -17,8 +17,8 @@ use millrace_wire::InterBrokerApi;
 use serde::{Deserialize, Serialize};
 
 use super::definition::MirrorTopic;
-use super::groups::{self, GroupOffsets, RetainedOffsets};
-use super::supervisor::{GroupsRequest, GroupsResult, Supervision, Supervisor};
+use super::groups::{self, GroupOffsets, GroupRound, RetainedOffsets};
+use super::supervisor::{GroupsRequest, Supervision, Supervisor};
 use super::{Mirrors, failure, verify};
 use crate::coordinator::groups::share::peer::{PeerLog, by_leader};
 use crate::inter_broker::{self, TypedRequest};
@@ -27,6 +27,9 @@ use crate::operations::owners::{call_owner, call_owners};
 
 /// Timeout for a query, which may wait for a source.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Timeout for a copy of all groups, which also waits for the one that is running.
+const GROUPS_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Timeout for a query about positions, and the number of concurrent ones.
 const POSITIONS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,7 +58,10 @@ impl TypedRequest for PeerQuery {
     const TIMEOUT_CODE: ErrorCode = ErrorCode::PolicyViolation;
 
     fn timeout(&self) -> Duration {
-        TIMEOUT
+        match self {
+            Self::CopyGroups(_) => GROUPS_TIMEOUT,
+            _ => TIMEOUT,
+        }
     }
 
     fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<PeerResponse, Rejection>> {
@@ -72,8 +78,11 @@ pub(super) enum PeerResponse {
     Kept(usize),
     /// Replaces `Kept` if the sender understands it.
     Outdated(RetainedOffsets),
-    Supervision(Supervision),
-    Groups(GroupsResult),
+    Supervision(Box<Supervision>),
+    /// The result for each group, and the problems of the listing.
+    Groups((Vec<GroupCopy>, Vec<String>)),
+    /// Replaces `Groups` if the sender understands it.
+    GroupRound(Box<GroupRound>),
 }
 
 /// The state of a partition at its leader.
@@ -92,6 +101,9 @@ pub(super) struct Position {
     #[serde(default)]
     pub(super) is_first_copy: bool,
     pub(super) lost: u64,
+    /// The time since this leader has last copied a batch.
+    #[serde(default)]
+    pub(super) idle_ms: Option<u64>,
     pub(super) problem: Option<String>,
 }
 
@@ -122,14 +134,19 @@ pub(super) async fn serve(shard: &Rc<Shard>, query: PeerQuery) -> Result<PeerRes
             PeerResponse::Kept(groups::store(shard, offsets).await?.count)
         }
         PeerQuery::CopyGroups(request) => {
+            let wants_round = request.wants_round;
             let copy = move |shard| -> ServiceFuture<'static, _> {
                 Box::pin(Supervisor::copy_groups(shard, request))
             };
-            PeerResponse::Groups(shard.on(ShardId(0), copy).await??)
+            let round: GroupRound = shard.on(ShardId(0), copy).await??;
+            match wants_round {
+                true => PeerResponse::GroupRound(Box::new(round)),
+                false => PeerResponse::Groups((round.copies, round.problems)),
+            }
         }
         PeerQuery::Supervision(name) => {
             let read = async move |it: Rc<Shard>| it.service::<Mirrors>().supervisor.report(&name);
-            PeerResponse::Supervision(shard.on(ShardId(0), read).await?)
+            PeerResponse::Supervision(Box::new(shard.on(ShardId(0), read).await?))
         }
     })
 }
@@ -195,6 +212,7 @@ async fn position(shard: Rc<Shard>, log: LogId) -> Result<Position, Rejection> {
         position.lag_ms = copy.lag().ms;
         position.is_first_copy = copy.is_initial_copy();
         position.lost = copy.lost.get();
+        position.idle_ms = copy.idle_ms();
         position.problem = copy.problem().map(|(_, message)| message);
     }
     Ok(position)

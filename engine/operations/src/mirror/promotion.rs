@@ -3,22 +3,22 @@
 
 use std::rc::Rc;
 
-use millrace_console::mirror::Promotion;
+use millrace_console::mirror::{Account, Promotion, Subject};
 use millrace_latency::display::visible;
-use millrace_model::MirrorStage;
+use millrace_model::{MirrorStage, sort};
 use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
 use super::client::SourceClient;
 use super::definition::{Definition, MirrorTopic, pattern, set_halted, set_stage, topics_of};
-use super::failure;
 use super::peers::positions_of;
 use super::status::SourceEnds;
-use super::supervisor::GroupsRequest;
+use super::supervisor::{GroupsRequest, MAX_NAMED_GROUPS, Supervision};
 use super::topics::SourceTopics;
+use super::{account, failure};
 
-/// Maximum groups in a report.
-const MAX_GROUPS: usize = 100;
+/// Maximum topics that a report names as written.
+const MAX_WRITTEN: usize = 5;
 
 /// Drains the topics. Seals them if they are complete and the source's ends are still `seal_at`.
 pub(super) async fn step(
@@ -68,8 +68,18 @@ pub(super) async fn step(
             if seal_at != Some(promotion.source_ends) {
                 return Ok(None);
             }
+            let mut supervision = Supervision::default();
             if !definition.selection.groups.is_empty() {
-                copy_groups(shard, name, scope, &mut promotion).await?;
+                supervision.groups = Some(copy_groups(shard, name, scope, &mut promotion).await?);
+            }
+            let account = account::take(shard, &mut client, filter.as_ref(), &supervision);
+            let account = Box::pin(account).await?;
+            // Settings and ACLs can still be changed after the promotion.
+            let mut gaps = account.gaps();
+            if let Some(gap) =
+                gaps.find(|it| matches!(it.subject, Subject::Topics | Subject::Groups))
+            {
+                return Err(failure(&gap.message));
             }
             check_complete(shard, &mut client, &topics, &mut promotion).await?;
             Ok::<_, Rejection>((seal_at == Some(promotion.source_ends)).then_some(topics))
@@ -107,6 +117,16 @@ async fn check_complete(
     let positions = positions_of(shard, topics).await;
     let source = SourceEnds::fetch(shard, client, topics).await?;
     promotion.source_ends = 0;
+    let written = topics.iter().filter_map(|it| {
+        let idle = it
+            .topic
+            .logs()
+            .filter_map(|(log, _)| positions[&log].as_ref().ok()?.idle_ms);
+        Some((it.topic.name.to_string(), idle.min()?))
+    });
+    promotion.written = written.collect();
+    sort::by_key(&mut promotion.written, |it| it.1);
+    promotion.written.truncate(MAX_WRITTEN);
     for it in topics {
         let name = &it.topic.name;
         let topic_error = |error: Rejection| failure(format!("topic `{name}`: {}", error.message));
@@ -138,45 +158,47 @@ async fn check_complete(
                     continue;
                 }
             };
-            return Err(failure(format!("{name}-{}: {reason}", log.partition)));
+            let partition = &at_source.partitions[log.partition.0 as usize];
+            let replicas = match (partition.isr_nodes.len(), partition.replica_nodes.len()) {
+                (in_sync, all) if in_sync < all => {
+                    format!("; only {in_sync} of its {all} replicas are in sync at the source")
+                }
+                _ => String::new(),
+            };
+            return Err(failure(format!(
+                "{name}-{}: {reason}{replicas}",
+                log.partition
+            )));
         }
     }
     Ok(())
 }
 
+/// Returns the account of the groups, or fails if some of their offsets may still change.
 async fn copy_groups(
     shard: &Rc<Shard>,
     mirror: &str,
     scope: Option<&str>,
     promotion: &mut Promotion,
-) -> Result<(), Rejection> {
-    let request = GroupsRequest {
-        mirror: mirror.to_owned(),
-        topics: scope.map(str::to_owned),
-        groups: None,
-    };
-    let (copies, mut problems) = request.send(shard).await?;
-    for copy in copies {
+) -> Result<Account, Rejection> {
+    let round = GroupsRequest::new(mirror, scope, None).send(shard).await?;
+    // The topics are complete, so an offset that is behind lies beyond the source's end too.
+    if let Some(copy) = round.copies.iter().find(|it| it.pending > 0) {
         let name = visible(&copy.group, 300);
-        // The topics are complete, so an offset that is behind lies beyond the source's end too.
-        let pending = (copy.pending > 0).then(|| "some of its offsets are not final".to_owned());
-        problems.extend(
-            copy.failure
-                .or(pending)
-                .map(|reason| format!("group `{name}`: {reason}")),
-        );
-        if copy.outdated > 0 && promotion.outdated_groups.len() < MAX_GROUPS {
+        return Err(failure(format!(
+            "group `{name}`: some of its offsets are not final"
+        )));
+    }
+    for copy in &round.copies {
+        if copy.outdated > 0 && promotion.outdated_groups.len() < MAX_NAMED_GROUPS {
             promotion.outdated_groups.push(copy.group.clone());
         }
         if copy.is_active_at_source
             && copy.offsets > 0
-            && promotion.active_groups.len() < MAX_GROUPS
+            && promotion.active_groups.len() < MAX_NAMED_GROUPS
         {
-            promotion.active_groups.push(copy.group);
+            promotion.active_groups.push(copy.group.clone());
         }
     }
-    problems
-        .into_iter()
-        .next()
-        .map_or(Ok(()), |it| Err(failure(it)))
+    Ok(round.account())
 }

@@ -4,9 +4,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_console::mirror::{
-    GroupCopy, MirrorAction, MirrorPlan, MirrorRequest, PlannedTopic, Selection,
+    Account, GroupCopy, MirrorAction, MirrorPlan, MirrorRequest, Outcome, Selection,
 };
-use millrace_kafka::DescribeLogDirsRequest;
+use millrace_latency::display::visible;
 use millrace_macros::boxed;
 use millrace_mirror::Pattern;
 use millrace_model::{
@@ -19,22 +19,20 @@ use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
 use super::access::{self, AccessPlan, is_cutting_over};
-use super::client::{self, EARLIEST, LATEST, SourceClient, SourceMetadata};
+use super::client::{self, EARLIEST, LATEST, SourceClient};
 use super::definition::{
     Definition, MirrorTopic, pattern, propose, set_halted, set_stage, topics_of,
 };
 use super::peers::{self, PeerQuery, PeerResponse};
+use super::plan::{self, MAX_LISTED};
 use super::supervisor::GroupsRequest;
 use super::topics::SourceTopics;
-use super::{failure, groups, promotion, status};
+use super::{account, failure, promotion, status};
 use crate::operations::names::TopicRef;
 use crate::operations::{Caller, tiering_settings, topics};
 
 /// How long a request creates topics. The supervisor creates the rest.
 const CREATION_TIME_LIMIT: Duration = Duration::from_secs(10);
-
-/// Maximum topics and warnings in a plan.
-const MAX_LISTED: usize = 2_000;
 
 /// Handles a request in JSON. It requires ALTER on the cluster, because a mirror creates topics,
 /// offsets and ACLs.
@@ -100,7 +98,10 @@ impl Call<'_> {
                 dry_run,
             } => json(Box::pin(self.define(selection, is_addition, adopts, dry_run)).await?),
             MirrorAction::Status { after } => {
-                json(Box::pin(status::page(shard, name, topics, after)).await?)
+                json(Box::pin(status::page(shard, name, filter, topics, after)).await?)
+            }
+            MirrorAction::Account => {
+                json(Box::pin(account::take_now(shard, name, self.scope)).await?)
             }
             MirrorAction::Pause => {
                 self.enter_stage(MirrorStage::Paused, Some(true), "mirror paused")
@@ -215,19 +216,19 @@ impl Call<'_> {
         if definition.cluster_id == shard.cluster_id() {
             return Err(failure(format!("the source `{name}` is this cluster")));
         }
-        let mut plan = measure(shard, &mut client, &source_topics.metadata).await;
-        let selected = pattern(&definition.selection.groups)?;
-        let listed = groups::list(
-            shard,
-            &mut client,
-            &source_topics.metadata,
-            &mut source_topics.problems,
-        )
-        .await;
-        plan.groups = listed
-            .iter()
-            .filter(|(_, it)| selected.matches(&it.group_id))
-            .count();
+        let mut plan = plan::measure(shard, &mut client, &source_topics.metadata).await;
+        let selection = &definition.selection;
+        let mut account = Account::default();
+        let inspection = plan::inspect(shard, &mut client, selection, &mut account);
+        plan.groups = Box::pin(inspection).await?;
+        for finding in account.findings {
+            match finding.outcome {
+                Outcome::Missing | Outcome::Invisible => {
+                    source_topics.problems.push(finding.message)
+                }
+                _ => source_topics.skipped.push(finding.message),
+            }
+        }
         if !unused.is_empty() {
             source_topics.notes.push(format!(
                 "these settings of the client file are not used: {}",
@@ -235,6 +236,7 @@ impl Call<'_> {
             ));
         }
         if dry_run {
+            Box::pin(plan::check_formats(shard, &mut client, &mut source_topics)).await;
             let access = AccessPlan::compare(shard, &mut client, self.caller.principal())
                 .await
                 .report();
@@ -270,6 +272,7 @@ impl Call<'_> {
         plan.warnings = source_topics
             .problems
             .into_iter()
+            .chain(source_topics.skipped)
             .chain(source_topics.notes)
             .take(MAX_LISTED)
             .collect();
@@ -399,12 +402,20 @@ impl Call<'_> {
     }
 
     async fn sync_groups(&self, names: &[String]) -> Result<Vec<GroupCopy>, Rejection> {
-        let request = GroupsRequest {
-            mirror: self.name.to_owned(),
-            topics: self.scope.map(str::to_owned),
-            groups: Some(names.to_vec()),
-        };
-        let (mut copies, problems) = request.send(self.shard).await?;
+        let request = GroupsRequest::new(self.name, self.scope, Some(names.to_vec()));
+        let round = request.send(self.shard).await?;
+        let (mut copies, problems) = (round.copies, round.problems);
+        for finding in round.others.findings {
+            // A finding that names no group concerns all.
+            let is_named = |it: &GroupCopy| {
+                let name = format!("group `{}`", visible(&it.group, 300));
+                finding.message.contains(&name)
+            };
+            let at = copies.iter().position(is_named).unwrap_or(0);
+            if let Some(copy) = copies.get_mut(at) {
+                copy.findings.push(finding);
+            }
+        }
         for name in names {
             if !copies.iter().any(|it| it.group == *name) {
                 let message =
@@ -449,73 +460,6 @@ fn check_selection(shard: &Shard, selection: &Selection) -> Result<(), Rejection
             .place(Default::default(), 1, count.into())
             .map(drop),
         None => Ok(()),
-    }
-}
-
-/// Returns the sizes of the topics in `metadata`.
-async fn measure(
-    shard: &Shard,
-    client: &mut SourceClient,
-    metadata: &SourceMetadata,
-) -> MirrorPlan {
-    let starts = client.offsets(shard, metadata, EARLIEST).await;
-    let ends = client.offsets(shard, metadata, LATEST).await;
-    let mut topics = std::collections::BTreeMap::new();
-    for (name, source) in &metadata.topics {
-        let topic = PlannedTopic {
-            topic: name.clone(),
-            partitions: source.partitions.len() as u32,
-            ..PlannedTopic::default()
-        };
-        topics.insert(name.as_str(), topic);
-    }
-    for (partition, end) in &ends {
-        if let Some((topic, start)) = topics.get_mut(&*partition.0).zip(starts.get(partition)) {
-            topic.offsets = topic.offsets.saturating_add(end.0.saturating_sub(start.0));
-        }
-    }
-    for address in metadata.brokers.values() {
-        let response = client
-            .call(shard, address, DescribeLogDirsRequest { topics: None })
-            .await;
-        for result in response
-            .unwrap_or_default()
-            .results
-            .iter()
-            .flat_map(|it| &it.topics)
-        {
-            let Some((topic, source)) = topics
-                .get_mut(&*result.name)
-                .zip(metadata.topics.get(&result.name))
-            else {
-                continue;
-            };
-            for it in result.partitions.iter().filter(|it| !it.is_future_key) {
-                if metadata
-                    .leader(source, it.partition_index)
-                    .is_ok_and(|(leader, _)| leader == address)
-                {
-                    let bytes = topic.bytes.get_or_insert(0);
-                    *bytes = bytes.saturating_add(it.partition_size.try_into().unwrap_or(0));
-                }
-            }
-        }
-    }
-    let mut total = PlannedTopic::default();
-    for topic in topics.values() {
-        total.partitions = total.partitions.saturating_add(topic.partitions);
-        total.offsets = total.offsets.saturating_add(topic.offsets);
-        total.bytes = topic
-            .bytes
-            .map(|it| it.saturating_add(total.bytes.unwrap_or(0)))
-            .or(total.bytes);
-    }
-    MirrorPlan {
-        source_cluster: metadata.cluster_id.clone(),
-        topic_count: topics.len(),
-        topics: topics.into_values().take(MAX_LISTED).collect(),
-        total,
-        ..MirrorPlan::default()
     }
 }
 

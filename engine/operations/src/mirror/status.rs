@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_console::mirror::{MirrorStatus, TopicStatus};
+use millrace_mirror::Pattern;
 use millrace_model::{LogId, MirrorStage, PartitionId};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
@@ -13,8 +14,9 @@ use millrace_shard::shard::Shard;
 
 use super::client::{LATEST, Offsets, SourceClient, SourceMetadata};
 use super::definition::{Definition, MirrorTopic};
-use super::peers::{self, PeerQuery, PeerResponse, Positions, positions_of};
-use super::{failure, supervisor};
+use super::peers::{Positions, positions_of};
+use super::supervisor::Supervision;
+use super::{account, failure};
 
 /// Maximum topics per page, which then fits in a native message.
 const PAGE_LEN: usize = 2_000;
@@ -56,11 +58,7 @@ impl SourceEnds {
         client: &mut SourceClient,
         topics: &[MirrorTopic],
     ) -> Result<Self, Rejection> {
-        let timed_out = async {
-            sleep(SOURCE_TIMEOUT).await;
-            Err(failure("the source does not respond"))
-        };
-        or(Self::fetch(shard, client, topics), timed_out).await
+        or(Self::fetch(shard, client, topics), timed_out()).await
     }
 
     pub(super) fn end(&self, topic: &MirrorTopic, log: LogId) -> Option<u64> {
@@ -138,9 +136,16 @@ impl SourceEnds {
     }
 }
 
+async fn timed_out<T>() -> Result<T, Rejection> {
+    sleep(SOURCE_TIMEOUT).await;
+    Err(failure("the source does not respond"))
+}
+
+/// Returns the status of `topics`, which are those that match `filter`.
 pub(super) async fn page(
     shard: &Rc<Shard>,
     name: &str,
+    filter: Option<&Pattern>,
     mut topics: Vec<MirrorTopic>,
     after: Option<String>,
 ) -> Result<MirrorStatus, Rejection> {
@@ -155,7 +160,10 @@ pub(super) async fn page(
     topics.truncate(PAGE_LEN);
     let mut client = SourceClient::new(name);
     let source = SourceEnds::fetch_with_timeout(shard, &mut client, &topics).await;
-    let source = source.inspect_err(|it| status.problems.push(it.message.clone()));
+    let source_error = source.as_ref().err().cloned();
+    status
+        .problems
+        .extend(source_error.iter().map(|it| it.message.clone()));
     let (source, positions) = (
         source.unwrap_or_default(),
         positions_of(shard, &topics).await,
@@ -164,19 +172,26 @@ pub(super) async fn page(
         .iter()
         .map(|it| source.status(it, &positions))
         .collect();
-    let query = PeerQuery::Supervision(name.to_owned());
-    match peers::call(shard, supervisor::supervising_broker(shard), query).await {
-        Ok(PeerResponse::Supervision(report)) => {
-            status.groups_age_ms = report.groups_age_ms;
-            for problem in report.problems {
-                if !status.problems.contains(&problem) {
-                    status.problems.push(problem);
-                }
+    let supervision = Supervision::fetch(shard, name).await;
+    let supervision = supervision.inspect_err(|it| status.problems.push(it.message.clone()));
+    let supervision = supervision.unwrap_or_default();
+    status.groups_age_ms = supervision.groups_age_ms;
+    if after.is_none() {
+        let account = match source_error {
+            Some(error) => Err(error),
+            None => {
+                let account = account::take(shard, &mut client, filter, &supervision);
+                or(Box::pin(account), timed_out()).await
             }
+        };
+        status.account = Some(account.unwrap_or_else(account::without_source));
+    }
+    let gaps = status.account.iter().flat_map(|it| it.gaps());
+    let gaps = gaps.map(|it| it.message.clone());
+    for problem in supervision.problems.into_iter().chain(gaps) {
+        if !status.problems.contains(&problem) {
+            status.problems.push(problem);
         }
-        other => status
-            .problems
-            .push(other.err().unwrap_or_else(peers::unexpected).message),
     }
     Ok(status)
 }

@@ -6,14 +6,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use millrace_console::mirror::GroupCopy;
-use millrace_latency::display::visible;
+use millrace_console::mirror::{Account, GroupCopy, Outcome, Subject};
 use millrace_model::{BrokerId, ErrorCode, MirrorStage, ShardId, Timestamp};
 use millrace_replication::Rejection;
-use millrace_runtime::sleep;
+use millrace_runtime::{elapsed, now, sleep};
 use millrace_shard::budget::MemoryBudget;
 use millrace_shard::clock;
 use millrace_shard::notice::{Notify, Signal};
@@ -23,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::client::SourceClient;
 use super::copy::age_ms;
 use super::definition::{Definition, pattern, set_stage, topics_of};
+use super::groups::{Depth, GroupRound, GroupSelection};
 use super::peers::{self, PeerQuery, PeerResponse, positions_of};
 use super::topics::SourceTopics;
 use super::{Mirrors, access, groups, status};
@@ -33,6 +33,9 @@ const SEALING_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum problems that each task reports.
 const MAX_PROBLEMS: usize = 100;
+
+/// Maximum groups of each kind that a copy of all groups names, so that its result fits in a message.
+pub(super) const MAX_NAMED_GROUPS: usize = 100;
 
 /// The mirrors that this broker supervises.
 #[derive(Default)]
@@ -50,6 +53,10 @@ struct SupervisedMirror {
     topic_problems: RefCell<Vec<String>>,
     group_problems: RefCell<Vec<String>>,
     groups_copied_at: Cell<Option<Timestamp>>,
+    topic_settings: RefCell<Account>,
+    /// The two accounts of the last [`GroupRound`] that included each.
+    group_offsets: RefCell<Option<Account>>,
+    group_others: RefCell<Account>,
 }
 
 /// What the supervisor knows about a mirror.
@@ -57,31 +64,58 @@ struct SupervisedMirror {
 pub(super) struct Supervision {
     pub(super) groups_age_ms: Option<u64>,
     pub(super) problems: Vec<String>,
+    /// The account of the topics' settings.
+    #[serde(default)]
+    pub(super) topic_settings: Account,
+    /// The account of the groups and their settings, once they have been copied.
+    #[serde(default)]
+    pub(super) groups: Option<Account>,
+}
+
+impl Supervision {
+    pub(super) async fn fetch(shard: &Rc<Shard>, mirror: &str) -> Result<Self, Rejection> {
+        let query = PeerQuery::Supervision(mirror.to_owned());
+        match peers::call(shard, supervising_broker(shard), query).await? {
+            PeerResponse::Supervision(report) => Ok(*report),
+            _ => Err(peers::unexpected()),
+        }
+    }
 }
 
 /// A request to copy group offsets now.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct GroupsRequest {
-    pub(super) mirror: String,
+    mirror: String,
     /// The pattern of the topics, or `None` for all.
-    pub(super) topics: Option<String>,
-    /// The groups, or `None` for those that the mirror selects.
-    pub(super) groups: Option<Vec<String>>,
+    topics: Option<String>,
+    /// The groups, or `None` for those that the mirror selects. The result then has only some of
+    /// the groups that need attention.
+    groups: Option<Vec<String>>,
+    /// Whether the sender understands [`PeerResponse::GroupRound`].
+    #[serde(default)]
+    pub(super) wants_round: bool,
 }
 
-/// The result for each group, and the problems of the listing.
-pub(super) type GroupsResult = (Vec<GroupCopy>, Vec<String>);
-
 impl GroupsRequest {
-    pub(super) async fn send(self, shard: &Rc<Shard>) -> Result<GroupsResult, Rejection> {
-        match peers::call(
-            shard,
-            supervising_broker(shard),
-            PeerQuery::CopyGroups(self),
-        )
-        .await?
-        {
-            PeerResponse::Groups(result) => Ok(result),
+    pub(super) fn new(mirror: &str, topics: Option<&str>, groups: Option<Vec<String>>) -> Self {
+        Self {
+            mirror: mirror.to_owned(),
+            topics: topics.map(str::to_owned),
+            groups,
+            wants_round: true,
+        }
+    }
+
+    pub(super) async fn send(self, shard: &Rc<Shard>) -> Result<GroupRound, Rejection> {
+        let query = PeerQuery::CopyGroups(self);
+        match peers::call(shard, supervising_broker(shard), query).await? {
+            PeerResponse::GroupRound(round) => Ok(*round),
+            PeerResponse::Groups((copies, problems)) => {
+                let mut others = Account::default();
+                let message = "group settings are not copied while the broker with the lowest ID runs an earlier release";
+                others.record(Subject::GroupSettings, Outcome::Warning, message.to_owned());
+                Ok(GroupRound::new(copies, problems, others))
+            }
             _ => Err(peers::unexpected()),
         }
     }
@@ -118,6 +152,9 @@ impl Supervisor {
                     topic_problems: RefCell::default(),
                     group_problems: RefCell::default(),
                     groups_copied_at: Cell::default(),
+                    topic_settings: RefCell::default(),
+                    group_offsets: RefCell::default(),
+                    group_others: RefCell::default(),
                 });
                 mirrors.insert(name.to_owned(), Rc::clone(&mirror));
                 shard.spawn_catch_up_detached(mirror.run(Rc::clone(shard), name.to_owned()));
@@ -132,18 +169,21 @@ impl Supervisor {
             .map_or_else(Supervision::default, |it| Supervision {
                 groups_age_ms: it.groups_copied_at.get().map(age_ms),
                 problems: [&it.topic_problems.borrow()[..], &it.group_problems.borrow()].concat(),
+                topic_settings: it.topic_settings.borrow().clone(),
+                groups: it.group_account(),
             })
     }
 
-    /// Copies offsets now, and returns the results with the problems of the listing.
+    /// Copies the offsets and settings of groups now.
     pub(super) async fn copy_groups(
         shard: Rc<Shard>,
         request: GroupsRequest,
-    ) -> Result<GroupsResult, Rejection> {
+    ) -> Result<GroupRound, Rejection> {
         let GroupsRequest {
             mirror: name,
             topics,
             groups,
+            ..
         } = request;
         let mirror = shard
             .service::<Mirrors>()
@@ -160,17 +200,23 @@ impl Supervisor {
         };
         let mirror = mirror.ok_or_else(not_supervisor)?;
         let _permit = mirror.group_copy_lock.acquire(1).await;
-        let selected = pattern(&Definition::load(&shard, &name)?.selection.groups)?;
-        let is_selected = |name: &str| match &groups {
-            Some(names) => names.iter().any(|it| it == name),
-            None => selected.matches(name),
+        let selected = Definition::load(&shard, &name)?.selection.groups;
+        let selection = match &groups {
+            Some(names) => GroupSelection::Names(names),
+            None => GroupSelection::Pattern(&selected),
         };
         let filter = topics.as_deref().map(pattern).transpose()?;
         let topics = topics_of(&shard, &name, filter.as_ref());
-        let (mut client, mut problems) = (SourceClient::new(&name), Vec::new());
-        let copies = groups::copy(&shard, &mut client, &topics, &is_selected, &mut problems);
-        let copies = Box::pin(copies).await?;
-        Ok((copies, problems))
+        let mut client = SourceClient::new(&name);
+        let round = groups::copy(&shard, &mut client, &topics, selection, Depth::Everything);
+        let mut round = Box::pin(round).await?;
+        if groups.is_none() {
+            if filter.is_none() {
+                mirror.record_groups(&name, &round, Depth::Everything);
+            }
+            retain_notable(&mut round.copies);
+        }
+        Ok(round)
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
@@ -185,7 +231,7 @@ impl Supervisor {
 }
 
 /// Returns the broker that supervises all mirrors.
-pub(super) fn supervising_broker(shard: &Shard) -> Option<BrokerId> {
+fn supervising_broker(shard: &Shard) -> Option<BrokerId> {
     let cluster = shard.metadata().cluster();
     cluster
         .brokers()
@@ -210,7 +256,7 @@ impl SupervisedMirror {
         let mut pause = GROUPS_INTERVAL;
         loop {
             sleep(pause).await;
-            let result = copy_topics(shard, &mut client).await;
+            let result = copy_topics(shard, &mut client, &self.topic_settings).await;
             pause = if result.is_ok() {
                 TOPICS_INTERVAL
             } else {
@@ -221,18 +267,55 @@ impl SupervisedMirror {
     }
 
     async fn follow_groups(&self, shard: &Rc<Shard>, name: &str) {
-        let mut client = SourceClient::new(name);
+        let (mut client, mut inspected_at) = (SourceClient::new(name), None::<Instant>);
         loop {
             let started_at = clock::timestamp();
+            let depth = match inspected_at.is_some_and(|at| elapsed(at) < TOPICS_INTERVAL) {
+                true => Depth::Offsets,
+                false => Depth::Everything,
+            };
             let permit = self.group_copy_lock.acquire(1).await;
-            let result = copy_groups(shard, &mut client).await;
-            drop(permit);
-            if matches!(result, Ok((true, _))) {
-                self.groups_copied_at.set(Some(started_at));
+            match Box::pin(copy_groups(shard, &mut client, depth)).await {
+                Ok(Some(round)) => {
+                    if round.offsets.is_complete() {
+                        self.groups_copied_at.set(Some(started_at));
+                    }
+                    if depth == Depth::Everything {
+                        inspected_at = Some(now());
+                    }
+                    self.record_groups(name, &round, depth);
+                }
+                Ok(None) => publish(name, &self.group_problems, Ok(Vec::new())),
+                Err(error) => {
+                    let problems = vec![error.message];
+                    let round = GroupRound::new(Vec::new(), problems, Account::default());
+                    self.record_groups(name, &round, Depth::Offsets);
+                }
             }
-            publish(name, &self.group_problems, result.map(|(_, it)| it));
+            drop(permit);
             sleep(GROUPS_INTERVAL).await;
         }
+    }
+
+    fn record_groups(&self, name: &str, round: &GroupRound, depth: Depth) {
+        self.group_offsets.replace(Some(round.offsets.clone()));
+        if depth == Depth::Everything {
+            self.group_others.replace(round.others.clone());
+        }
+        let account = self.group_account().unwrap_or_default();
+        let gaps = account.gaps().map(|it| it.message.clone());
+        let outdated = round.copies.iter().filter_map(groups::outdated_message);
+        publish(
+            name,
+            &self.group_problems,
+            Ok(gaps.chain(outdated).collect()),
+        );
+    }
+
+    fn group_account(&self) -> Option<Account> {
+        let mut account = self.group_offsets.borrow().clone()?;
+        account.add(&self.group_others.borrow());
+        Some(account)
     }
 
     /// Makes sealed topics writable once all their leaders have aborted the open transactions.
@@ -258,6 +341,7 @@ impl SupervisedMirror {
 async fn copy_topics(
     shard: &Rc<Shard>,
     client: &mut SourceClient,
+    settings: &RefCell<Account>,
 ) -> Result<Vec<String>, Rejection> {
     let definition = Definition::load(shard, &client.name)?;
     let mut topics = topics_of(shard, &client.name, None);
@@ -269,6 +353,7 @@ async fn copy_topics(
         // The source's denials must be in force before the records of a new topic arrive.
         problems = Box::pin(access::follow(shard, client, &definition)).await;
         source_topics.apply(shard, client, &definition, None).await;
+        settings.replace(source_topics.settings_account());
         problems.splice(..0, source_topics.problems);
     }
     // A source that has been retired is no problem.
@@ -286,37 +371,38 @@ async fn copy_topics(
     Ok(problems)
 }
 
-/// Returns whether all groups were copied, and the problems.
+/// Copies the selected groups, unless there are none or no topic is being copied.
 async fn copy_groups(
     shard: &Rc<Shard>,
     client: &mut SourceClient,
-) -> Result<(bool, Vec<String>), Rejection> {
+    depth: Depth,
+) -> Result<Option<GroupRound>, Rejection> {
     let selected = Definition::load(shard, &client.name)?.selection.groups;
     let topics = topics_of(shard, &client.name, None);
     if selected.is_empty() || !topics.iter().any(|it| it.state.stage.copies()) {
-        return Ok((false, Vec::new()));
+        return Ok(None);
     }
-    let (selected, mut problems) = (pattern(&selected)?, Vec::new());
-    let copies = groups::copy(
-        shard,
-        client,
-        &topics,
-        &|it| selected.matches(it),
-        &mut problems,
-    )
-    .await?;
-    let is_complete = problems.is_empty() && copies.iter().all(|it| it.failure.is_none());
-    problems.extend(copies.into_iter().filter_map(|it| {
-        let name = visible(&it.group, 300);
-        match (it.failure, it.outdated) {
-            (Some(reason), _) => Some(format!("group `{name}` is not copied: {reason}")),
-            (None, 0) => None,
-            (None, _) => Some(format!(
-                "group `{name}` is in use in this cluster, and some of its offsets are behind the source's"
-            )),
+    let selection = GroupSelection::Pattern(&selected);
+    let round = groups::copy(shard, client, &topics, selection, depth);
+    round.await.map(Some)
+}
+
+/// Keeps the first groups of each kind that a promotion waits for or reports.
+fn retain_notable(copies: &mut Vec<GroupCopy>) {
+    let mut counts = [0; 3];
+    copies.retain(|it| {
+        let kinds = [
+            it.failure.is_some() || it.pending > 0,
+            it.outdated > 0,
+            it.is_active_at_source && it.offsets > 0,
+        ];
+        let mut is_named = false;
+        for (count, _) in counts.iter_mut().zip(kinds).filter(|it| it.1) {
+            *count += 1;
+            is_named |= *count <= MAX_NAMED_GROUPS;
         }
-    }));
-    Ok((is_complete, problems))
+        is_named
+    });
 }
 
 /// Replaces the problems of a task, and logs the first if it is new.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Instant;
 
+use millrace_console::mirror::{Account, Outcome, Subject};
 use millrace_controller::random_topic_id;
 use millrace_kafka::{
     DescribeConfigsRequest, DescribeConfigsResource, MetadataResponseTopic,
@@ -35,7 +36,7 @@ const EPOCH_GAP: u32 = 1 << 20;
 const TOPICS_PER_REQUEST: usize = 200;
 
 /// The resource type of a topic in DescribeConfigs.
-const TOPIC_RESOURCE_TYPE: i8 = 2;
+pub(super) const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 /// The topics of a source that a mirror copies or would add.
 pub(super) struct SourceTopics {
@@ -46,7 +47,9 @@ pub(super) struct SourceTopics {
     adopted: Vec<TopicId>,
     /// The topics that should be copied and are not.
     pub(super) problems: Vec<String>,
-    /// What is left out by design.
+    /// The topics that are left out by design.
+    pub(super) skipped: Vec<String>,
+    /// The settings that are left out or replaced.
     pub(super) notes: Vec<String>,
 }
 
@@ -87,6 +90,42 @@ impl SourceTopics {
             .topics
             .retain(|name, _| settings.contains_key(name));
         Ok(discovered)
+    }
+
+    /// Returns the selected topics of `metadata` that match `filter` and are not in the mirror, also
+    /// if it is halted.
+    pub(super) async fn absent(
+        shard: &Shard,
+        client: &mut SourceClient,
+        definition: &Definition,
+        filter: Option<&Pattern>,
+        metadata: SourceMetadata,
+    ) -> Result<Self, Rejection> {
+        let (mut absent, mut definition) = (Self::new(metadata), definition.clone());
+        definition.is_halted = false;
+        let is_selected = |name: &str| filter.is_none_or(|it| it.matches(name));
+        absent.metadata.topics.retain(|name, _| is_selected(name));
+        absent.select(shard, &client.name, &definition, false)?;
+        let is_local = |name: &str| shard.metadata().cluster().topic_by_name(name).is_some();
+        absent.metadata.topics.retain(|name, _| !is_local(name));
+        absent.read_all_settings(shard, client).await?;
+        let settings = &absent.settings;
+        absent
+            .metadata
+            .topics
+            .retain(|name, _| settings.contains_key(name));
+        Ok(absent)
+    }
+
+    /// Returns the account of the topics' settings.
+    pub(super) fn settings_account(&self) -> Account {
+        let mut account = Account::default();
+        let copied = self.settings.values().map(|it| it.copied.len()).sum();
+        account.count(Subject::TopicSettings, Outcome::Copied, copied);
+        for note in &self.notes {
+            account.record(Subject::TopicSettings, Outcome::Skipped, note.clone());
+        }
+        account
     }
 
     /// Checks that the topics in `metadata` could be created here, if their names were free.
@@ -190,6 +229,7 @@ impl SourceTopics {
             settings: BTreeMap::new(),
             adopted: Vec::new(),
             problems: Vec::new(),
+            skipped: Vec::new(),
             notes: Vec::new(),
         }
     }
@@ -218,7 +258,7 @@ impl SourceTopics {
             }
             let describe = |reason: &str| not_copied(name, reason);
             if let Some(reason) = exclusion_reason(name, source.is_internal) {
-                self.notes.push(describe(reason));
+                self.skipped.push(describe(reason));
                 return false;
             }
             let blocker = match local {

@@ -47,6 +47,7 @@ pub(super) async fn compare_part(
     let topic = metadata.topic(&key.0, state.source_id)?;
     let (address, leader_epoch) = metadata.leader(topic, key.1)?;
     let copied_end = partition.mirrored_end().min(partition.readable_end());
+    let local_start = partition.log_start();
     let mut bounds = [Offset::ZERO; 2];
     for (bound, timestamp) in bounds.iter_mut().zip([EARLIEST, LATEST]) {
         let request = offsets_request(std::slice::from_ref(&key), timestamp);
@@ -102,6 +103,9 @@ pub(super) async fn compare_part(
     }
     result.next = (next < end && result.difference.is_none()).then_some(next.0);
     result.lag = source_end.0.saturating_sub(copied_end.0);
+    if !state.stage.is_sealed() {
+        result.missing_before = local_start.0.saturating_sub(source_start.0);
+    }
     Ok(result)
 }
 

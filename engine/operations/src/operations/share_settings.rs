@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millrace_groups::share::{OffsetReset, ShareSettings};
 use millrace_model::{ErrorCode, TopicName};
 use millrace_replication::Rejection;
-use millrace_replication::cluster::Operation;
+use millrace_replication::cluster::{ClusterTopic, Operation};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::{Shard, topic_settings_of};
 
@@ -72,8 +72,13 @@ fn check_dead_letter_topic(
         return reject(&format!("must start with `{prefix}` ({PREFIX})"));
     }
     caller.authorize(Operation::Write, Resource::topic(name))?;
+    // A mirror copies a group's settings before it promotes the topic. The letters wait until then.
+    let is_copied =
+        |topic: &ClusterTopic| caller.broker().is_some() && topic.mirror_stage().is_some();
     match shard.metadata().cluster().topic_by_name(name) {
-        Some(topic) if topic.is_read_only() => reject("the topic must not be read-only"),
+        Some(topic) if topic.is_read_only() && !is_copied(topic) => {
+            reject("the topic must not be read-only")
+        }
         Some(topic) if topic_settings_of(shard, topic).cleanup_policy.compacts() => {
             reject("the topic must not be compacted, because compaction removes dead letters")
         }

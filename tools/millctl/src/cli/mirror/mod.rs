@@ -32,7 +32,7 @@ pub(super) enum MirrorCommand {
         #[arg(long, value_name = "REGEX", requires = "name")]
         topics: Option<String>,
     },
-    /// Compare every copied batch with the source.
+    /// Compare every copied batch with the source, and check that nothing selected is missing.
     Verify(Target),
     /// Stop copying.
     Pause(Target),

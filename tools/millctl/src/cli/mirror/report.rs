@@ -1,6 +1,8 @@
 //! The text of the mirror commands.
 
-use millrace_console::mirror::{AccessChanges, GroupCopy, MirrorPlan, MirrorStatus, TopicStatus};
+use millrace_console::mirror::{
+    AccessChanges, Account, GroupCopy, MirrorPlan, MirrorStatus, Outcome, Subject, TopicStatus,
+};
 use millrace_console::summaries::pluralize;
 use millrace_latency::display::{age, size};
 
@@ -54,9 +56,14 @@ pub(super) fn status(status: &MirrorStatus) -> String {
         rows,
     );
     lines.extend((!status.topics.is_empty()).then(|| table.trim_end().to_owned()));
+    lines.extend(status.account.iter().flat_map(tallies));
+    let has_groups = status
+        .account
+        .as_ref()
+        .is_none_or(|it| it.groups.copied > 0);
     if let Some(ms) = status
         .groups_age_ms
-        .filter(|_| status.topics.iter().any(is_mirrored))
+        .filter(|_| has_groups && status.topics.iter().any(is_mirrored))
     {
         lines.push(format!(
             "group offsets were copied {} ago",
@@ -86,11 +93,46 @@ pub(super) fn status(status: &MirrorStatus) -> String {
         }
     }
     lines.extend(status.problems.iter().cloned());
+    let findings = status.account.iter().flat_map(|it| &it.findings);
+    let warnings = findings.filter(|it| it.outcome == Outcome::Warning);
+    let warnings = warnings.map(|it| it.message.clone());
+    lines.extend(warnings.filter(|it| !status.problems.contains(it)));
     lines.join("\n") + "\n"
+}
+
+/// Returns a line for each kind of item that the mirror selects.
+pub(super) fn tallies(account: &Account) -> Vec<String> {
+    let tallies = account.tallies().into_iter();
+    let lines = tallies
+        .filter(|(_, it)| it.selected > 0)
+        .map(|(subject, it)| {
+            let name = match subject {
+                Subject::Topics => "topics",
+                Subject::TopicSettings => "topic settings",
+                Subject::Groups => "groups",
+                Subject::GroupSettings => "group settings",
+                Subject::Access => "ACLs and quotas",
+            };
+            let others = [
+                (it.skipped, "skipped"),
+                (it.missing, "missing"),
+                (it.invisible, "invisible"),
+            ];
+            let others = others.into_iter().filter(|(count, _)| *count > 0);
+            let others = Vec::from_iter(others.map(|(count, word)| format!(", {count} {word}")));
+            format!(
+                "{name}: {} selected, {} copied{}",
+                it.selected,
+                it.copied,
+                others.concat()
+            )
+        });
+    lines.collect()
 }
 
 fn summary(status: &MirrorStatus) -> String {
     let copied: u64 = status.topics.iter().map(|it| it.copied).sum();
+    let is_complete = status.account.as_ref().is_none_or(Account::is_complete);
     match lag(status) {
         _ if status.topics.is_empty() => "no topics".to_owned(),
         _ if status.topics.iter().all(|it| it.state == "promoted") => "promoted".to_owned(),
@@ -98,6 +140,7 @@ fn summary(status: &MirrorStatus) -> String {
             "some topics have problems".to_owned()
         }
         None => "the lag is unknown".to_owned(),
+        Some(0) if !is_complete => "not everything that is selected is copied".to_owned(),
         Some(0) => "caught up".to_owned(),
         Some(lag) => {
             let percent = (100.0 * copied as f64 / (copied as f64 + lag as f64)).floor();
@@ -152,9 +195,10 @@ pub(super) fn access(changes: &AccessChanges) -> String {
 
 pub(super) fn verification(results: &[TopicVerification]) -> String {
     let rows = results.iter().map(|it| {
-        let result = match it.differences.first() {
-            Some(first) => format!("differs in {first}"),
-            None => "equal".to_owned(),
+        let result = match (it.differences.first(), &it.missing) {
+            (Some(first), _) => format!("differs in {first}"),
+            (None, Some(_)) => "incomplete".to_owned(),
+            (None, None) => "equal".to_owned(),
         };
         let counts = [it.equal, it.compacted, it.lag].map(|it| it.to_string());
         [&[it.topic.clone()][..], &counts, &[result]].concat()

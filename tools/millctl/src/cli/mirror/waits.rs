@@ -1,9 +1,10 @@
 //! The commands that repeat a request until the mirror has reached a state.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use millrace_console::mirror::{
-    GroupCopy, MirrorAction, MirrorStatus, Promotion, TopicStatus, Verification,
+    Account, GroupCopy, MirrorAction, MirrorStatus, Outcome, Promotion, TopicStatus, Verification,
 };
 use serde::Serialize;
 use tokio::time::sleep;
@@ -29,6 +30,8 @@ pub(super) struct TopicVerification {
     pub(super) compacted: u64,
     pub(super) lag: u64,
     pub(super) differences: Vec<String>,
+    /// Why the copy lacks records that the source has.
+    pub(super) missing: Option<String>,
 }
 
 impl Mirror<'_> {
@@ -54,6 +57,12 @@ impl Mirror<'_> {
         output: &Output,
     ) -> Result<(), Failure> {
         let (started_at, mut noted_at) = (Instant::now(), Instant::now());
+        // A promotion cannot be undone, so the warnings come while it can still be interrupted.
+        let account = self.status().await?.account.unwrap_or_default();
+        let findings = account.findings.iter();
+        findings
+            .filter(|it| it.outcome != Outcome::Skipped)
+            .for_each(|it| note(&it.message));
         let mut unchanged: Option<(u64, Instant)> = None;
         // Only an attempt to seal finds the problems of groups.
         let mut sealing_blocker: Option<String> = None;
@@ -87,7 +96,7 @@ impl Mirror<'_> {
             let reason = promotion
                 .waiting
                 .or_else(|| sealing_blocker.clone())
-                .unwrap_or("the source must stay still".to_owned());
+                .unwrap_or_else(|| writers(&promotion.written, quiet_period));
             if started_at.elapsed() > wait {
                 let name = &self.target.name;
                 let message = format!(
@@ -166,6 +175,13 @@ impl Mirror<'_> {
             match blocker {
                 None => {
                     output.result(&copies, |it| report::groups(it))?;
+                    let findings = Vec::from_iter(copies.iter().flat_map(|it| &it.findings));
+                    findings.iter().for_each(|it| note(&it.message));
+                    let is_gap = |outcome| matches!(outcome, Outcome::Missing | Outcome::Invisible);
+                    if findings.iter().any(|it| is_gap(it.outcome)) {
+                        let message = "some group settings are not copied";
+                        return Err(Failure::new(Exit::Other, message));
+                    }
                     let message = "some offsets differ from the source's; if the group has not moved yet, delete it in this cluster and repeat the command";
                     return match copies.iter().all(|it| it.kept == 0) {
                         true => Ok(()),
@@ -182,7 +198,9 @@ impl Mirror<'_> {
 
     pub(super) async fn verify(&self, output: &Output) -> Result<(), Failure> {
         let (mut results, mut noted_at) = (Vec::new(), Instant::now());
-        let topics = self.status().await?.topics;
+        let MirrorStatus {
+            topics, account, ..
+        } = self.status().await?;
         let has_source = topics.iter().any(|it| it.lag.is_some());
         let mut last_failure = None;
         for status in topics {
@@ -199,17 +217,35 @@ impl Mirror<'_> {
                 }
             }
         }
-        output.result(&results, |it| report::verification(it))?;
-        match results.iter().all(|it| it.differences.is_empty()) {
-            true => last_failure.map_or(Ok(()), Err),
-            false => {
-                last_failure.inspect(|it| note(&it.message));
-                Err(Failure::new(
-                    Exit::Damage,
-                    "the copy differs from its source",
-                ))
-            }
+        // The copies have continued during the comparison.
+        let statuses = self.status().await?.topics;
+        let statuses = BTreeMap::from_iter(statuses.iter().map(|it| (&it.topic, it)));
+        for result in results.iter_mut().filter(|it| it.missing.is_none()) {
+            result.missing = statuses.get(&result.topic).and_then(|it| it.shortfall());
         }
+        output.result(&results, |it| report::verification(it))?;
+        for it in &results {
+            let describe = |reason: &String| note(&format!("topic `{}`: {reason}", it.topic));
+            it.missing.iter().for_each(describe);
+        }
+        let account: Account = match account {
+            Some(_) => self.send(MirrorAction::Account).await?,
+            None => {
+                note("only records were compared, because the broker runs an earlier release");
+                Account::default()
+            }
+        };
+        report::tallies(&account).iter().for_each(|it| note(it));
+        account.findings.iter().for_each(|it| note(&it.message));
+        let message = if results.iter().any(|it| !it.differences.is_empty()) {
+            "the copy differs from its source"
+        } else if !account.is_complete() || results.iter().any(|it| it.missing.is_some()) {
+            "not everything that is selected is copied"
+        } else {
+            return last_failure.map_or(Ok(()), Err);
+        };
+        last_failure.inspect(|it| note(&it.message));
+        Err(Failure::new(Exit::Damage, message))
     }
 
     async fn verify_topic(
@@ -243,6 +279,12 @@ impl Mirror<'_> {
                     .difference
                     .map(|it| format!("partition {partition} at offset {it}"));
                 result.differences.extend(difference);
+                if part.missing_before > 0 {
+                    result.missing = Some(format!(
+                        "the source still has {} offsets before the start of partition {partition} here; `millctl mirror resync` copies them",
+                        part.missing_before
+                    ));
+                }
                 next = part.next;
             }
         }
@@ -256,5 +298,17 @@ impl Mirror<'_> {
                 .push(format!("partition {first}, which only the source has"));
         }
         Ok(result)
+    }
+}
+
+/// Names the topics that have taken records within `quiet_period`.
+fn writers(written: &[(String, u64)], quiet_period: Duration) -> String {
+    let recent = written.iter();
+    let recent = recent.filter(|(_, ms)| Duration::from_millis(*ms) < quiet_period);
+    let recent =
+        recent.map(|(topic, ms)| format!("`{topic}` ({} ago)", report::format_duration(*ms)));
+    match Vec::from_iter(recent).join(", ") {
+        topics if topics.is_empty() => "the source must stay still".to_owned(),
+        topics => format!("the source must stay still, but took records in {topics}"),
     }
 }

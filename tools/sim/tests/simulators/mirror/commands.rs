@@ -2,12 +2,36 @@
 
 use millrace_kafka::{
     AclCreation, AlterClientQuotasRequest, AlterQuotaEntry, AlterQuotaOperation, CreatableTopic,
-    CreateAclsRequest, CreatePartitionsRequest, CreatePartitionsTopic, CreateTopicsRequest,
-    DeleteTopicsRequest, DescribeClientQuotasRequest, QuotaEntity,
+    CreatableTopicConfig, CreateAclsRequest, CreatePartitionsRequest, CreatePartitionsTopic,
+    CreateTopicsRequest, DeleteTopicsRequest, DescribeClientQuotasRequest, QuotaEntity,
 };
 
 use super::scenarios::caught_up_pair;
 use super::*;
+
+pub(super) fn create_topic(cluster: &Script, name: &str, settings: &[(&str, &str)]) {
+    let setting = |&(name, value): &(&str, &str)| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(value.into()),
+    };
+    let topic = CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs: settings.iter().map(setting).collect(),
+        ..CreatableTopic::default()
+    };
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 2_000,
+        ..CreateTopicsRequest::default()
+    };
+    match cluster.call(1, 5, request) {
+        Response::CreateTopics(it) => assert_eq!(it.topics[0].error_code, 0, "{it:?}"),
+        _ => unreachable!(),
+    }
+    cluster.advance(SECOND);
+}
 
 fn delete_topic(cluster: &Script) {
     let request = DeleteTopicsRequest {
@@ -43,23 +67,17 @@ fn set_quota(cluster: &Script, remove: bool) {
     cluster.call(1, 1, request);
 }
 
-fn create_with_access(pair: &Pair) {
+pub(super) fn create_with_access(pair: &Pair) {
     let selection = Selection {
         topics: ".*".into(),
         access: true,
         ..Selection::default()
     };
-    let (adds, adopts, dry_run) = (false, false, false);
-    pair.send::<MirrorPlan>(MirrorAction::Define {
-        selection,
-        adds,
-        adopts,
-        dry_run,
-    });
+    pair.define(selection, false, false);
 }
 
 /// Denies an operation, given by its Kafka code, on all topics whose names start with `se`.
-fn deny(cluster: &Script, operation: i8) {
+pub(super) fn deny(cluster: &Script, operation: i8) {
     let acl = AclCreation {
         resource_type: 2,
         resource_name: "se".into(),
@@ -132,18 +150,7 @@ fn a_topic_is_not_copied_without_its_acls() {
     pair.send::<()>(MirrorAction::Drain);
     deny(source, READ);
     deny(source, WRITE);
-    let topic = CreatableTopic {
-        name: "secret".into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest {
-        topics: vec![topic],
-        timeout_ms: 2_000,
-        ..CreateTopicsRequest::default()
-    };
-    source.call(1, 5, request);
+    create_topic(source, "secret", &[]);
     target.advance(40 * SECOND);
     assert!(
         problems(&pair).contains("add this ACL"),

@@ -1,15 +1,20 @@
 //! A scripted source with the protocol versions of Kafka 2.1, which sends what no healthy one does.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use millrace_console::mirror::GroupCopy;
 use millrace_kafka::{
     ApiKey, ApiVersion, ApiVersionsResponse, DescribeConfigsResourceResult,
-    DescribeConfigsResponse, DescribeConfigsResult, FetchResponse, FetchableTopicResponse,
-    ListGroupsResponse, ListOffsetsPartitionResponse, ListOffsetsResponse,
-    ListOffsetsTopicResponse, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
-    MetadataResponseTopic, Request, decode_request, encode_response_contiguous,
+    DescribeConfigsResponse, DescribeConfigsResult, DescribeGroupsResponse, DescribedGroup,
+    FetchResponse, FetchableTopicResponse, ListGroupsResponse, ListOffsetsPartitionResponse,
+    ListOffsetsResponse, ListOffsetsTopicResponse, ListedGroup, MetadataResponse,
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic, OffsetFetchResponse,
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics, Request, decode_request,
+    encode_response_contiguous,
 };
 use millrace_model::{ProducerEpoch, ProducerId, Sequence};
 use millrace_runtime::simulated::network::{Connection, Transport, address, listen};
@@ -23,11 +28,13 @@ const PROCESS: ProcessId = ProcessId(11);
 const PORT: u16 = 9092;
 
 /// The highest version of each API. None of them changes the source.
-const VERSIONS: [(ApiKey, i16); 6] = [
+const VERSIONS: [(ApiKey, i16); 8] = [
     (ApiKey::ApiVersions, 4),
     (ApiKey::Metadata, 7),
     (ApiKey::DescribeConfigs, 2),
     (ApiKey::ListGroups, 2),
+    (ApiKey::DescribeGroups, 2),
+    (ApiKey::OffsetFetch, 5),
     (ApiKey::ListOffsets, 4),
     (ApiKey::Fetch, 10),
 ];
@@ -45,6 +52,14 @@ struct Source {
     fetch_response: Option<&'static [u8]>,
     throttle_ms: i32,
     fetches: u32,
+    /// Replaces some of `VERSIONS`.
+    versions: BTreeMap<ApiKey, i16>,
+    /// The state of each group. All have the offset 3.
+    groups: BTreeMap<String, &'static str>,
+    /// Whether the user may describe only the topic and the groups that exist.
+    denies_others: bool,
+    /// The times that the client has waited for OffsetFetch responses.
+    offset_round_trips: u32,
 }
 
 /// A log with one record per batch, whose value is its offset.
@@ -91,6 +106,15 @@ impl Log {
 impl Source {
     /// Replaces the pair's source with one whose partitions have five records from `start` on.
     fn replace(pair: &Pair, partitions: usize, start: u64) -> Rc<RefCell<Self>> {
+        Self::replace_with(pair, partitions, start, &[])
+    }
+
+    fn replace_with(
+        pair: &Pair,
+        partitions: usize,
+        start: u64,
+        versions: &[(ApiKey, i16)],
+    ) -> Rc<RefCell<Self>> {
         (1..=4).for_each(|broker| pair.source.crash(broker));
         let mut log = Log {
             start,
@@ -101,6 +125,7 @@ impl Source {
         let source = Rc::new(RefCell::new(Self {
             cluster,
             logs,
+            versions: versions.iter().copied().collect(),
             ..Self::default()
         }));
         let shared = Rc::clone(&source);
@@ -130,6 +155,9 @@ impl Source {
             }
             let len = received.get_u32() as usize;
             let (header, request) = decode_request(received.split_to(len).freeze()).unwrap();
+            if header.api == ApiKey::OffsetFetch && received.is_empty() {
+                this.borrow_mut().offset_round_trips += 1;
+            }
             let is_fetch = header.api == ApiKey::Fetch;
             sleep(if is_fetch {
                 SECOND / 20
@@ -155,7 +183,7 @@ impl Source {
                 let range = |(api, max_version): (ApiKey, i16)| ApiVersion {
                     api_key: api as i16,
                     min_version: 0,
-                    max_version,
+                    max_version: *self.versions.get(&api).unwrap_or(&max_version),
                 };
                 let api_keys = VERSIONS.map(range).into();
                 Response::ApiVersions(ApiVersionsResponse {
@@ -163,7 +191,20 @@ impl Source {
                     ..Default::default()
                 })
             }
-            Request::Metadata(_) => Response::Metadata(self.metadata()),
+            Request::Metadata(request) => {
+                let mut response = self.metadata();
+                let names = request.topics.into_iter().flatten().map(|it| it.name);
+                let others =
+                    names.filter(|it| self.denies_others && it.as_deref() != Some(Script::TOPIC));
+                response
+                    .topics
+                    .extend(others.map(|name| MetadataResponseTopic {
+                        name,
+                        error_code: ErrorCode::TopicAuthorizationFailed as i16,
+                        ..Default::default()
+                    }));
+                Response::Metadata(response)
+            }
             Request::DescribeConfigs(_) => {
                 let setting = |(name, value): (&str, &str)| DescribeConfigsResourceResult {
                     name: name.into(),
@@ -182,7 +223,32 @@ impl Source {
                     ..Default::default()
                 })
             }
-            Request::ListGroups(_) => Response::ListGroups(ListGroupsResponse::default()),
+            Request::ListGroups(_) => {
+                let group = |name: &String| ListedGroup {
+                    group_id: name.clone(),
+                    ..Default::default()
+                };
+                Response::ListGroups(ListGroupsResponse {
+                    groups: self.groups.keys().map(group).collect(),
+                    ..Default::default()
+                })
+            }
+            Request::DescribeGroups(request) => {
+                let group = |group_id: String| DescribedGroup {
+                    error_code: match self.denies_others && !self.groups.contains_key(&group_id) {
+                        true => ErrorCode::GroupAuthorizationFailed as i16,
+                        false => 0,
+                    },
+                    group_state: self.groups.get(&group_id).unwrap_or(&"Dead").to_string(),
+                    group_id,
+                    ..Default::default()
+                };
+                Response::DescribeGroups(DescribeGroupsResponse {
+                    groups: request.groups.into_iter().map(group).collect(),
+                    ..Default::default()
+                })
+            }
+            Request::OffsetFetch(request) => Response::OffsetFetch(group_offsets(request)),
             Request::ListOffsets(request) => {
                 let partitions = request.topics[0].partitions.iter().map(|it| {
                     let log = &self.logs[it.partition_index as usize];
@@ -249,6 +315,35 @@ impl Source {
             ..Default::default()
         }
     }
+}
+
+fn group_offsets(request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let mut response = OffsetFetchResponse::default();
+    if request.groups.is_empty() {
+        response.topics.push(OffsetFetchResponseTopic {
+            name: Script::TOPIC.into(),
+            partitions: vec![OffsetFetchResponsePartition {
+                committed_offset: 3,
+                ..Default::default()
+            }],
+        });
+    }
+    for group in request.groups {
+        let topic = OffsetFetchResponseTopics {
+            name: Script::TOPIC.into(),
+            partitions: vec![OffsetFetchResponsePartitions {
+                committed_offset: 3,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        response.groups.push(OffsetFetchResponseGroup {
+            group_id: group.group_id,
+            topics: vec![topic],
+            error_code: 0,
+        });
+    }
+    response
 }
 
 #[track_caller]
@@ -376,4 +471,81 @@ fn a_resync_needs_source_records_for_every_nonempty_partition() {
     source.borrow_mut().logs[1].append(None);
     pair.send::<()>(MirrorAction::Resync);
     pair.wait_for_status(|it| it.copied == 6 && it.lag == Some(0));
+}
+
+#[test]
+fn many_groups_take_few_round_trips() {
+    for version in [5, 8] {
+        let pair = Pair::start(35, &[], "");
+        let source = Source::replace_with(&pair, 1, 0, &[(ApiKey::OffsetFetch, version)]);
+        let names = (1..1_000)
+            .map(|it| format!("group-{it}"))
+            .chain([GROUP.to_owned()]);
+        source.borrow_mut().groups = names.map(|it| (it, "Empty")).collect();
+        assert_eq!(pair.account().groups.copied, 1_000);
+        assert_eq!(committed(&pair.target), Some((3, -1)));
+        let round_trips = source.borrow().offset_round_trips;
+        assert!(round_trips < 20, "{round_trips}");
+    }
+}
+
+#[test]
+fn members_are_noticed_although_the_list_of_groups_has_no_states() {
+    let pair = Pair::start(36, &[], "");
+    let source = Source::replace(&pair, 1, 0);
+    for (state, is_active) in [("Stable", true), ("Empty", false)] {
+        source.borrow_mut().groups.insert(GROUP.into(), state);
+        let copies: Vec<GroupCopy> = pair.send(MirrorAction::SyncGroups(vec![GROUP.into()]));
+        assert_eq!(copies[0].is_active_at_source, is_active);
+    }
+}
+
+#[test]
+fn what_the_sources_user_cannot_see_is_reported_and_holds_up_the_promotion() {
+    let pair = Pair::start(37, &[], "");
+    let source = Source::replace(&pair, 1, 0);
+    source.borrow_mut().denies_others = true;
+    pair.assert_finding(Outcome::Warning, "every topic that matches `.*`");
+    pair.assert_finding(Outcome::Warning, "every group that matches `.*`");
+    let named = Selection {
+        topics: "hidden".into(),
+        groups: GROUP.into(),
+        ..Selection::default()
+    };
+    assert_eq!(pair.define(named, true, false).problems, 2);
+    pair.assert_finding(Outcome::Invisible, "topic `hidden`");
+    pair.assert_finding(Outcome::Invisible, "group `billing`");
+    let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(5) });
+    assert!(promotion.waiting.unwrap().contains("may not describe"));
+    source.borrow_mut().denies_others = false;
+    pair.assert_finding(Outcome::Warning, "the source has no group `billing`");
+    pair.promote();
+}
+
+#[test]
+fn a_dry_run_finds_an_old_format() {
+    let pair = Pair::start(38, &[], "");
+    let source = Source::replace(&pair, 1, 0);
+    let dry_run = || pair.define(Selection::default(), true, true);
+    assert_eq!(dry_run().problems, 0);
+    source.borrow_mut().logs[0].batches[0][MAGIC_AT] = 1;
+    let plan = dry_run();
+    assert!(plan.warnings[..plan.problems][0].contains("message format 1"));
+}
+
+#[test]
+fn every_fetch_version_copies_the_records_and_the_log_start() {
+    for version in [4, 5, 6, 9] {
+        let pair = Pair::start(39, &[], "");
+        let source = Source::replace_with(&pair, 2, 100, &[(ApiKey::Fetch, version)]);
+        let mut log = source.borrow().logs[0].clone();
+        log.append(None);
+        log.batches.drain(..2);
+        log.start += 2;
+        source.borrow_mut().logs[0] = log;
+        let target = &pair.target;
+        target.until("the copy follows", || bounds(target) == (102, 106));
+        let verification = pair.verify();
+        assert_eq!((verification.equal, verification.missing_before), (4, 0));
+    }
 }

@@ -1,5 +1,6 @@
 //! Mirrors a simulated cluster into another.
 
+mod account;
 mod commands;
 mod damage;
 mod faulty_source;
@@ -9,8 +10,8 @@ mod scenarios;
 use std::time::Duration;
 
 use millrace_console::mirror::{
-    MirrorAction, MirrorPlan, MirrorRequest, MirrorStatus, Promotion, Selection, TopicStatus,
-    Verification,
+    Account, MirrorAction, MirrorPlan, MirrorRequest, MirrorStatus, Outcome, Promotion, Selection,
+    TopicStatus, Verification,
 };
 use millrace_kafka::{
     FetchPartition, FetchRequest, FetchTopic, FindCoordinatorRequest, OffsetCommitRequest,
@@ -52,13 +53,32 @@ impl Pair {
             settings: settings.collect(),
             ..Selection::default()
         };
-        let (adds, adopts, dry_run) = (false, false, false);
+        self.define(selection, false, false)
+    }
+
+    fn define(&self, selection: Selection, adds: bool, dry_run: bool) -> MirrorPlan {
         self.send(MirrorAction::Define {
             selection,
             adds,
-            adopts,
+            adopts: false,
             dry_run,
         })
+    }
+
+    fn account(&self) -> Account {
+        self.send(MirrorAction::Account)
+    }
+
+    /// Checks that a verification and the status have this finding.
+    #[track_caller]
+    fn assert_finding(&self, outcome: Outcome, text: &str) {
+        let verified = self.account();
+        let status: MirrorStatus = self.send(MirrorAction::Status { after: None });
+        for account in [verified, status.account.unwrap()] {
+            let mut findings = account.findings.iter();
+            let is_found = findings.any(|it| it.outcome == outcome && it.message.contains(text));
+            assert!(is_found, "{account:?}");
+        }
     }
 
     fn try_send<T: DeserializeOwned>(&self, action: MirrorAction) -> Result<T, ErrorCode> {

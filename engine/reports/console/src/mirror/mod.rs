@@ -1,6 +1,13 @@
 //! The requests and reports of `millctl mirror`. Every request is safe to repeat.
 
+mod account;
+
 use serde::{Deserialize, Serialize};
+
+pub use account::{Account, Finding, Outcome, Subject, Tally};
+
+/// The lag at which a running copy counts as incomplete, as in health.
+const MAX_LAG_MS: u64 = 60_000;
 
 /// A request about one mirror.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,6 +42,8 @@ pub enum MirrorAction {
         /// The last topic of the previous page.
         after: Option<String>,
     },
+    /// Copies the group offsets, and returns the current [`Account`].
+    Account,
     /// Stops copying.
     Pause,
     /// Continues copying, and ends draining.
@@ -137,6 +146,9 @@ pub struct MirrorStatus {
     pub problems: Vec<String>,
     /// The estimated time until the lag is zero. Only `millctl` sets it.
     pub time_left_ms: Option<u64>,
+    /// The account, on the first page. Older brokers have none.
+    #[serde(default)]
+    pub account: Option<Account>,
 }
 
 /// The state of a mirror topic.
@@ -170,6 +182,24 @@ pub struct TopicStatus {
     pub problem: Option<String>,
 }
 
+impl TopicStatus {
+    /// Returns why the copy lacks records of the source, apart from the newest of a running copy.
+    #[must_use]
+    pub fn shortfall(&self) -> Option<String> {
+        let is_running = ["mirroring", "draining"].contains(&&*self.state);
+        let reason = match (&self.problem, self.lag) {
+            (_, Some(0)) => return None,
+            (Some(problem), _) => problem,
+            (_, None) => "its lag is unknown",
+            _ if !is_running => "the copy has stopped before the source's end",
+            _ if self.is_first_copy => "the first copy has not finished",
+            _ if self.lag_ms >= MAX_LAG_MS => "the copy has been behind for over a minute",
+            _ => return None,
+        };
+        Some(reason.to_owned())
+    }
+}
+
 /// The progress of a promotion.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Promotion {
@@ -184,6 +214,9 @@ pub struct Promotion {
     /// The groups with [outdated](GroupCopy::outdated) offsets.
     #[serde(default)]
     pub outdated_groups: Vec<String>,
+    /// The topics that have received records last, with the milliseconds since then.
+    #[serde(default)]
+    pub written: Vec<(String, u64)>,
 }
 
 /// The result of copying a group's offsets.
@@ -195,6 +228,9 @@ pub struct GroupCopy {
     pub offsets: usize,
     /// How many of them are beyond the copied records, or in a topic whose copy has stopped.
     pub behind: usize,
+    /// How many of those are in a topic whose copy has stopped.
+    #[serde(default)]
+    pub stopped: usize,
     /// How many of them wait for a transaction at the source, or for a leader in this cluster.
     pub pending: usize,
     /// How many of them were not replaced, because the group has made progress in this cluster.
@@ -206,6 +242,9 @@ pub struct GroupCopy {
     pub is_active_at_source: bool,
     /// Why nothing was copied.
     pub failure: Option<String>,
+    /// The findings about its settings, and about records that may expire before it reads them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
 }
 
 /// The differences between this cluster's access control and the source's.
@@ -232,4 +271,7 @@ pub struct Verification {
     pub next: Option<u64>,
     /// The source's offsets after the copy.
     pub lag: u64,
+    /// The offsets that the source still has before the start of a copy that is not promoted.
+    #[serde(default)]
+    pub missing_before: u64,
 }

@@ -1,0 +1,189 @@
+//! The status, a verification and a promotion report the same things as left behind.
+
+use millrace_console::mirror::GroupCopy;
+use millrace_kafka::{
+    DescribeConfigsRequest, DescribeConfigsResource, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource, IncrementalAlterableConfig,
+};
+
+use super::commands::{create_topic, create_with_access, deny};
+use super::scenarios::caught_up_pair;
+use super::*;
+
+const GROUP_RESOURCE_TYPE: i8 = 32;
+
+fn configure_group(cluster: &Script, name: &str, value: &str) {
+    let resources = vec![IncrementalAlterConfigsResource {
+        resource_type: GROUP_RESOURCE_TYPE,
+        resource_name: GROUP.into(),
+        configs: vec![IncrementalAlterableConfig {
+            name: name.into(),
+            config_operation: 0,
+            value: Some(value.into()),
+        }],
+    }];
+    let request = IncrementalAlterConfigsRequest {
+        resources,
+        validate_only: false,
+    };
+    match cluster.call(1, 1, request) {
+        Response::IncrementalAlterConfigs(it) => {
+            assert_eq!(it.responses[0].error_code, 0, "{it:?}");
+        }
+        _ => unreachable!(),
+    }
+    cluster.advance(SECOND);
+}
+
+fn group_setting(cluster: &Script, name: &str) -> String {
+    let request = DescribeConfigsRequest {
+        resources: vec![DescribeConfigsResource {
+            resource_type: GROUP_RESOURCE_TYPE,
+            resource_name: GROUP.into(),
+            configuration_keys: Some(vec![name.into()]),
+        }],
+        ..DescribeConfigsRequest::default()
+    };
+    match cluster.call(1, 4, request) {
+        Response::DescribeConfigs(it) => it.results[0].configs[0].value.clone().unwrap(),
+        _ => unreachable!(),
+    }
+}
+
+#[test]
+fn a_selected_topic_that_is_not_copied_is_missing() {
+    let pair = caught_up_pair(40, &[]);
+    let Pair { source, target } = &pair;
+    assert!(pair.account().is_complete());
+    create_topic(target, "taken", &[]);
+    create_topic(source, "taken", &[]);
+    create_topic(source, "delayed", &[("delivery.delay.max.ms", "1000")]);
+    pair.send::<()>(MirrorAction::Pause);
+    create_topic(source, "late", &[]);
+    for cause in ["has a topic of that name", "delayed delivery", "paused"] {
+        pair.assert_finding(Outcome::Missing, cause);
+    }
+    let topics = pair.account().topics;
+    assert_eq!((topics.copied, topics.missing), (1, 3));
+    let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(10) });
+    assert!(promotion.waiting.unwrap().contains("is not copied"));
+}
+
+#[test]
+fn acls_that_change_during_a_cut_over_are_missing() {
+    const READ: i8 = 3;
+    const WRITE: i8 = 4;
+    let pair = Pair::start(41, &[], "");
+    create_with_access(&pair);
+    pair.send::<()>(MirrorAction::Drain);
+    deny(&pair.source, WRITE);
+    pair.target.advance(SECOND);
+    assert!(pair.account().is_complete());
+    deny(&pair.source, READ);
+    pair.target.advance(SECOND);
+    pair.assert_finding(Outcome::Missing, "User:guest");
+    pair.promote();
+    pair.assert_finding(Outcome::Missing, "User:guest");
+    deny(&pair.target, READ);
+    assert!(pair.account().is_complete());
+}
+
+#[test]
+fn group_settings_are_copied_or_reported() {
+    const ISOLATION: &str = "share.isolation.level";
+    const LETTERS: &str = "errors.deadletterqueue.topic.name";
+    let pair = Pair::start(42, &[], "");
+    let Pair { source, target } = &pair;
+    let accepts_letters = [("errors.deadletterqueue.group.enable", "true")];
+    create_topic(source, "dlq.copied", &accepts_letters);
+    pair.create(&[]);
+    commit(source, 0);
+    configure_group(source, ISOLATION, "read_committed");
+    configure_group(source, LETTERS, "dlq.copied");
+    target.until("the settings follow", || {
+        group_setting(target, LETTERS) == "dlq.copied"
+    });
+    assert_eq!(group_setting(target, ISOLATION), "read_committed");
+    assert_eq!(pair.account().group_settings.copied, 2);
+
+    pair.define(
+        Selection {
+            exclude: "dlq.other".into(),
+            ..Selection::default()
+        },
+        true,
+        false,
+    );
+    create_topic(source, "dlq.other", &accepts_letters);
+    configure_group(source, LETTERS, "dlq.other");
+    configure_group(source, ISOLATION, "read_uncommitted");
+    let copies: Vec<GroupCopy> = pair.send(MirrorAction::SyncGroups(vec![GROUP.into()]));
+    assert!(copies[0].findings[0].message.contains("dlq.other"));
+    assert_eq!(group_setting(target, ISOLATION), "read_uncommitted");
+}
+
+#[test]
+fn a_source_below_its_minimum_isr_holds_up_the_promotion() {
+    let pair = caught_up_pair(43, &[("min.insync.replicas", "2")]);
+    let source = &pair.source;
+    source.stop(4);
+    source.until_in_sync(&[2, 3]);
+    assert_eq!(pair.account().topics.invisible, 0);
+    source.stop(3);
+    source.until_in_sync(&[2]);
+    pair.assert_finding(Outcome::Invisible, "has 1 of the 2 in-sync replicas");
+    let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(10) });
+    assert!(!promotion.is_sealed);
+    (3..=4).for_each(|broker| source.restart(broker));
+    pair.promote();
+}
+
+#[test]
+fn a_promotion_names_the_topic_that_is_written() {
+    let pair = caught_up_pair(44, &[]);
+    let idle_ms = || {
+        let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: None });
+        assert_eq!(promotion.written[0].0, Script::TOPIC);
+        promotion.written[0].1
+    };
+    pair.target.advance(20 * SECOND);
+    let before = idle_ms();
+    pair.source.produce(10..11);
+    pair.wait_until_caught_up();
+    assert!(idle_ms() < before);
+}
+
+#[test]
+fn retention_deletes_nothing_before_the_promotion() {
+    let interval = "log.retention.check.interval.ms = 500";
+    let pair = Pair::start(45, &[("retention.ms", "10000")], interval);
+    let Pair { source, target } = &pair;
+    source.produce(0..10);
+    pair.create(&[]);
+    pair.wait_until_caught_up();
+    (1..=4).for_each(|broker| source.crash(broker));
+    target.advance(20 * SECOND);
+    assert_eq!(bounds(target), (0, 10));
+    pair.send::<()>(MirrorAction::Failover);
+    target.until("the records expire", || bounds(target) == (10, 10));
+}
+
+#[test]
+fn a_backlog_that_may_expire_at_the_promotion_is_reported() {
+    let settings = [("retention.ms", "20000"), ("segment.ms", "1000000")];
+    let pair = caught_up_pair(46, &settings);
+    let Pair { source, target } = &pair;
+    let is_reported = || {
+        let account = pair.account();
+        let mut messages = account.findings.iter().map(|it| &it.message);
+        messages.any(|it| it.contains("has not read 7 offsets"))
+    };
+    commit(source, 3);
+    assert!(!is_reported());
+    target.advance(12 * SECOND);
+    source.produce(10..20);
+    target.advance(10 * SECOND);
+    assert!(is_reported());
+    commit(source, 10);
+    assert!(!is_reported());
+}
