@@ -13,6 +13,7 @@
 //! Invariant: a connection is treated as a broker's only if [`authenticated_peer`] confirms it. Clients
 //! need no certificate, and a certificate from another CA is rejected in the handshake.
 
+mod chain;
 mod clients;
 mod credentials;
 mod current;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use millrace_security::certificate::Certificate;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
@@ -11,7 +12,9 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use webpki::{EndEntityCert, KeyUsage};
 
+use super::chain::{Chain, chain_error, common_host_name, reencode, rejection};
 use super::credentials::{Credentials, read_trusted};
 use super::signatures::ALGORITHMS;
 use super::{KeySource, TlsError, TrustSource};
@@ -37,17 +40,11 @@ impl ClientTls {
                 "the system's certificates".as_ref(),
             ),
         };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().cloned());
-        if roots.is_empty() {
+        let verifier = ServerVerifier::new(trusted, verifies_name);
+        if verifier.roots.is_empty() {
             let reason = "no CA certificate was found; check ssl.truststore.location";
             return Err(TlsError::content(path, reason));
         }
-        let verifier = ServerVerifier {
-            roots,
-            trusted,
-            verifies_name,
-        };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -64,13 +61,25 @@ impl ClientTls {
     }
 }
 
-/// Verifies as Java does: a trust store may hold the server's own certificate, and the check of the
-/// host name is optional.
+/// Verifies as Java does: a trust store may hold the server's own certificate, the check of the host
+/// name is optional, and the common name counts if there is no alternative DNS name.
 #[derive(Debug)]
-struct ServerVerifier {
+pub(super) struct ServerVerifier {
     roots: RootCertStore,
     trusted: Vec<CertificateDer<'static>>,
     verifies_name: bool,
+}
+
+impl ServerVerifier {
+    pub(super) fn new(trusted: Vec<CertificateDer<'static>>, verifies_name: bool) -> Self {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.iter().cloned());
+        Self {
+            roots,
+            trusted,
+            verifies_name,
+        }
+    }
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -82,7 +91,8 @@ impl ServerCertVerifier for ServerVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(end_entity)?;
+        let certificate =
+            Certificate::parse(end_entity).map_err(|_| CertificateError::BadEncoding)?;
         if self.trusted.iter().any(|it| it[..] == end_entity[..]) {
             let validity = millrace_security::certificate::validity(end_entity);
             let expiry = validity
@@ -92,17 +102,29 @@ impl ServerCertVerifier for ServerVerifier {
                 return Err(CertificateError::Expired.into());
             }
         } else {
-            let (roots, algorithms) = (&self.roots, ALGORITHMS.all);
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                roots,
+            let chain = Chain {
+                anchors: &self.roots.roots,
                 intermediates,
+                usage: KeyUsage::server_auth(),
                 now,
-                algorithms,
-            )?;
+            };
+            chain.verify(&certificate).map_err(chain_error)?;
+            if !certificate.allows_server_authentication() {
+                return Err(rejection(
+                    "the certificate's extended key usage lacks serverAuth",
+                ));
+            }
         }
         if self.verifies_name {
-            verify_server_name(&parsed, name)?;
+            let mut der = reencode(end_entity)?;
+            let parsed = EndEntityCert::try_from(&der).map_err(chain_error)?;
+            if parsed.valid_dns_names().next().is_none()
+                && matches!(name, ServerName::DnsName(_))
+                && let Some(host) = common_host_name(&certificate)
+            {
+                der = certificate.end_entity(Some(&host)).der.into();
+            }
+            verify_server_name(&ParsedCertificate::try_from(&der)?, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -113,7 +135,7 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &ALGORITHMS)
+        verify_tls12_signature(message, &reencode(certificate)?, signature, &ALGORITHMS)
     }
 
     fn verify_tls13_signature(
@@ -122,7 +144,7 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &ALGORITHMS)
+        verify_tls13_signature(message, &reencode(certificate)?, signature, &ALGORITHMS)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

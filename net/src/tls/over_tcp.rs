@@ -11,7 +11,8 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::{CertificateDer, ServerName};
 
-use super::clients::{ClientVerifier, reencode};
+use super::chain::reencode;
+use super::clients::ClientVerifier;
 use super::credentials::{Credentials, read_trusted};
 use super::peers::peer_names;
 use super::suites::Suites;

@@ -11,8 +11,8 @@ use super::*;
 use crate::tls::ClientAuth;
 use crate::tls::clients::ClientVerifier;
 
-type IssuedCertificate = CertifiedIssuer<'static, KeyPair>;
-type Change = fn(&mut CertificateParams);
+pub(super) type IssuedCertificate = CertifiedIssuer<'static, KeyPair>;
+pub(super) type Change = fn(&mut CertificateParams);
 
 const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
@@ -38,11 +38,15 @@ fn verify(trusted: &IssuedCertificate, chain: &[&IssuedCertificate]) -> Result<(
     verify_at(UnixTime::now(), trusted.der(), &chain)
 }
 
-fn seconds(since_epoch: u64) -> UnixTime {
+pub(super) fn seconds(since_epoch: u64) -> UnixTime {
     UnixTime::since_unix_epoch(std::time::Duration::from_secs(since_epoch))
 }
 
-fn issue(name: &str, issuer: Option<&IssuedCertificate>, change: Change) -> IssuedCertificate {
+pub(super) fn issue(
+    name: &str,
+    issuer: Option<&IssuedCertificate>,
+    change: Change,
+) -> IssuedCertificate {
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     change(&mut params);
@@ -53,7 +57,7 @@ fn issue(name: &str, issuer: Option<&IssuedCertificate>, change: Change) -> Issu
     }
 }
 
-fn ca(name: &str, issuer: Option<&IssuedCertificate>) -> IssuedCertificate {
+pub(super) fn ca(name: &str, issuer: Option<&IssuedCertificate>) -> IssuedCertificate {
     issue(name, issuer, |params| params.is_ca = CA)
 }
 

@@ -14,7 +14,7 @@ use rustls::{
 use rustls_pki_types::{ServerName, UnixTime};
 
 use super::*;
-use crate::tls::clients::reencode;
+use crate::tls::chain::reencode;
 use crate::tls::credentials::Credentials;
 use crate::tls::signatures::ALGORITHMS;
 use crate::tls::{ClientAuth, ServerIdentity, TcpIdentity, TlsError, TlsOptions, TlsVersion};

@@ -4,6 +4,7 @@
 
 mod clients;
 pub(crate) mod handshakes;
+mod servers;
 mod sources;
 
 use std::path::{Path, PathBuf};

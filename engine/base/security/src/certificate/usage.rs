@@ -20,6 +20,9 @@ const CHECKED_SEPARATELY: [&[u8]; 3] = [BASIC_CONSTRAINTS, EXTENDED_KEY_USAGE, N
 /// `anyExtendedKeyUsage`.
 const CLIENT_USAGES: [&[u8]; 2] = [&[0x2b, 6, 1, 5, 5, 7, 3, 2], &[0x55, 29, 37, 0]];
 
+/// The extended key usages that allow server authentication: `serverAuth` and `anyExtendedKeyUsage`.
+const SERVER_USAGES: [&[u8]; 2] = [&[0x2b, 6, 1, 5, 5, 7, 3, 1], &[0x55, 29, 37, 0]];
+
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 
 /// Bits in the first byte of the key usage.
@@ -117,22 +120,21 @@ impl<'a> Certificate<'a> {
     /// Returns whether the certificate's key usages allow a TLS client to authenticate with it.
     #[must_use]
     pub fn allows_client_authentication(&self) -> bool {
-        let has_client_usage = |value: &[u8]| {
-            let usages = yasna::parse_der(value, |list| {
-                list.collect_sequence_of(|usage| primitive(usage, TAG_OID))
-            });
-            usages.is_ok_and(|usages| usages.iter().any(|it| CLIENT_USAGES.contains(&&it[..])))
-        };
         self.allows(KEY_USAGE, DIGITAL_SIGNATURE)
             && self.allows(NETSCAPE_TYPE, SSL_CLIENT)
-            && self
-                .extension(EXTENDED_KEY_USAGE)
-                .is_none_or(has_client_usage)
+            && self.allows_extended(CLIENT_USAGES)
+    }
+
+    /// Returns whether the certificate's extended key usages allow a TLS server to present it.
+    #[must_use]
+    pub fn allows_server_authentication(&self) -> bool {
+        self.allows_extended(SERVER_USAGES)
     }
 
     /// Re-encodes the certificate for a verifier that is stricter than Java about its form: as
     /// version 3, without the CA flag and without the extended usages. The caller must check
-    /// [`Certificate::allows_client_authentication`] instead. The result can never act as a CA.
+    /// [`Certificate::allows_client_authentication`] or its twin for servers instead. The result can
+    /// never act as a CA.
     /// `dns_name`, if given, replaces the alternative names.
     #[must_use]
     pub fn end_entity(&self, dns_name: Option<&str>) -> EndEntity {
@@ -185,6 +187,16 @@ impl<'a> Certificate<'a> {
     fn extension(&self, id: &[u8]) -> Option<&[u8]> {
         let found = self.0.extensions.iter().find(|it| it.id == id)?;
         Some(&found.value)
+    }
+
+    /// Returns whether the extended key usages are absent or include one of `accepted`.
+    fn allows_extended(&self, accepted: [&[u8]; 2]) -> bool {
+        self.extension(EXTENDED_KEY_USAGE).is_none_or(|value| {
+            let usages = yasna::parse_der(value, |list| {
+                list.collect_sequence_of(|usage| primitive(usage, TAG_OID))
+            });
+            usages.is_ok_and(|usages| usages.iter().any(|it| accepted.contains(&&it[..])))
+        })
     }
 
     /// Returns whether a bit string extension is absent or has `bit` in its first byte.
