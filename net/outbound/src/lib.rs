@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** a request is bounded in time, redirects and response size.
 //! **Invariant:** a redirect never leads from HTTPS to HTTP.
+//! **Invariant:** a server that has sent Retry-After gets no request from that client before then.
 //! **Invariant:** errors contain no credentials.
 
 mod proxy;
@@ -29,6 +30,9 @@ const MAX_REDIRECTS: usize = 5;
 /// Maximum length of a response that is read only so that its connection can be reused.
 const MAX_IGNORED_LEN: usize = 64 << 10;
 
+/// The longest pause that a server can request with Retry-After.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+
 /// Returns the value of an environment variable.
 type Environment = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
@@ -39,6 +43,15 @@ pub struct HttpClient {
     environment: Environment,
     /// The agents in use. They are dropped after a failure, so that changed CAs are picked up.
     agents: Arc<Mutex<Vec<(Route, Agent)>>>,
+    pause: Arc<Mutex<Option<Pause>>>,
+}
+
+/// A server's request to send nothing for a while.
+struct Pause {
+    /// The URL of the request that got it, before any redirect.
+    url: Url,
+    status: u16,
+    until: Instant,
 }
 
 /// The properties of a URL that determine its agent.
@@ -108,6 +121,7 @@ impl HttpClient {
             timeout,
             environment: Arc::new(|name| std::env::var(name).ok()),
             agents: Arc::default(),
+            pause: Arc::default(),
         }
     }
 
@@ -154,6 +168,23 @@ impl HttpClient {
         Ok(())
     }
 
+    /// Like [`HttpClient::post`], but returns a response of at most `max_len` bytes.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub fn call(
+        &self,
+        url: &str,
+        headers: &[(String, String)],
+        body: &[u8],
+        max_len: usize,
+    ) -> Result<Vec<u8>, RequestError> {
+        let deadline = Instant::now() + self.timeout;
+        let response = self.follow(url, headers, Some(body), deadline);
+        let response = response.inspect_err(|_| self.agents().clear())?;
+        self.read(response, max_len, deadline)
+    }
+
     /// Sends a request, follows its redirects and returns the successful response.
     fn follow(
         &self,
@@ -165,7 +196,13 @@ impl HttpClient {
         let has_credentials = headers
             .iter()
             .any(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
-        let mut url = Url::parse(url)?;
+        let (first, mut url) = (Url::parse(url)?, Url::parse(url)?);
+        if let Some(pause) = &*self.pause()
+            && pause.url.shares_credentials_with(&first)
+            && Instant::now() < pause.until
+        {
+            return Err(RequestError::Status(pause.status));
+        }
         for _ in 0..=MAX_REDIRECTS {
             let mut request = Request::builder().uri(url.uri());
             for (name, value) in headers {
@@ -182,7 +219,17 @@ impl HttpClient {
                 (301 | 302 | 307 | 308, Some(location)) => url.join(location)?,
                 // This status asks for a GET, which would lose an upload.
                 (303, Some(location)) if body.is_none() => url.join(location)?,
-                _ => return Err(RequestError::Status(status)),
+                _ => {
+                    if let (429 | 503, Some(time)) = (status, retry_after(&response)) {
+                        let until = Instant::now() + time;
+                        *self.pause() = Some(Pause {
+                            url: first,
+                            status,
+                            until,
+                        });
+                    }
+                    return Err(RequestError::Status(status));
+                }
             };
             if url.is_https() && !next.is_https() {
                 return Err(RequestError::Downgrade(next.to_string()));
@@ -269,6 +316,10 @@ impl HttpClient {
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn pause(&self) -> MutexGuard<'_, Option<Pause>> {
+        self.pause.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn convert_error(&self, error: ureq::Error) -> RequestError {
         let tls = match &error {
             ureq::Error::Timeout(_) => return RequestError::Timeout(self.timeout),
@@ -296,6 +347,12 @@ impl std::fmt::Debug for HttpClient {
             .field("timeout", &self.timeout)
             .finish_non_exhaustive()
     }
+}
+
+/// Returns a Retry-After in seconds. One with a date would depend on two clocks, and is ignored.
+fn retry_after(response: &Response<Body>) -> Option<Duration> {
+    let seconds = response.headers().get("retry-after")?.to_str().ok()?;
+    Some(Duration::from_secs(seconds.trim().parse().ok()?).min(MAX_RETRY_AFTER))
 }
 
 /// Returns a URL for the log, without the user, password and query.

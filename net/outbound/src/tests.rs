@@ -255,3 +255,31 @@ fn a_proxy_gets_the_request_and_is_reported_in_errors() {
         "{error}"
     );
 }
+
+#[test]
+fn a_server_gets_no_request_before_its_retry_after() {
+    for (status, seconds, expected) in [
+        (429, "200", 1),
+        (503, "200", 1),
+        (503, "0", 3),
+        (429, "soon", 3),
+        (500, "200", 3),
+    ] {
+        let (sender, requests) = flume::unbounded();
+        let url = serve(None, move |_, out| {
+            sender.send(()).unwrap();
+            reply(out, status, &format!("retry-after: {seconds}\r\n"), "")
+        });
+        let client = client(LONG_TIMEOUT, &[]);
+        for _ in 0..3 {
+            let error = client.post(&url, &[], b"metrics").unwrap_err();
+            assert!(
+                matches!(error, RequestError::Status(it) if it == status),
+                "{error}"
+            );
+        }
+        assert_eq!(requests.len(), expected, "{status} with {seconds}");
+        let other = serve(None, |_, out| reply(out, 200, "", "text"));
+        assert_eq!(client.call(&other, &[], b"form", 10).unwrap(), b"text");
+    }
+}
