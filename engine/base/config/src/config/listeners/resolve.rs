@@ -39,6 +39,7 @@ pub(in super::super) fn resolve(
     let listeners: Vec<KafkaListener> = (table.clients.iter().zip(scopes.clone()))
         .map(|(client, scope)| listener(client, scope, &jaas_file, config, report))
         .collect();
+    jaas_file.check_absence(&listeners, report);
     let scoped: Vec<_> = scopes.zip(&listeners).collect();
     tokens::resolve(config, &scoped, report);
     tls::principal_mapping(broker_scope, report);

@@ -9,9 +9,9 @@ use millrace_security::sasl::Mechanism;
 use super::super::file;
 use super::super::jaas::{self, Section};
 use super::super::sourced::{Layer, Report, SourcedValue};
-use super::ListenerProtocol;
 use super::scope::Scope;
 use super::table::Table;
+use super::{KafkaListener, ListenerProtocol};
 
 /// The section of a JAAS file that brokers read.
 pub(super) const SERVER_SECTION: &str = "KafkaServer";
@@ -29,6 +29,8 @@ type Users = BTreeMap<String, Password>;
 pub(super) struct JaasFile {
     per_listener: BTreeMap<String, Users>,
     shared: Option<Users>,
+    /// The setting and the error of a file that does not exist.
+    absent: Option<(SourcedValue, String)>,
 }
 
 impl JaasFile {
@@ -46,12 +48,36 @@ impl JaasFile {
                 let results = sections.iter().map(|section| file.add(section, table));
                 results.filter_map(Result::err).map(in_file).collect()
             }
+            Err(reason) if Path::new(&configured.text).try_exists().is_ok_and(|it| !it) => {
+                file.absent = Some((configured.clone(), reason));
+                Vec::new()
+            }
             Err(reason) => vec![reason],
         };
         for reason in errors {
             report.reject(configured.rejected(reason));
         }
         file
+    }
+
+    /// Reports a file that does not exist. As in Kafka, that is an error unless every SASL listener
+    /// has its users elsewhere. Bitnami's image would have written the file.
+    pub(super) fn check_absence(&self, listeners: &[KafkaListener], report: &mut Report) {
+        let Some((configured, reason)) = &self.absent else {
+            return;
+        };
+        let mut secured = listeners
+            .iter()
+            .filter(|it| it.protocol.requires_sasl())
+            .peekable();
+        if secured.peek().is_some() && secured.all(|it| !it.plain_users.is_empty()) {
+            report.add_warning(format!(
+                "the JAAS file {} does not exist, so only the users in the other settings can log in",
+                configured.text
+            ));
+        } else {
+            report.reject(configured.rejected(reason.clone()));
+        }
     }
 
     pub(super) fn has_users(&self) -> bool {

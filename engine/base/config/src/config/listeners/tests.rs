@@ -173,6 +173,11 @@ fn a_jaas_file_has_a_section_for_a_listener_or_for_all() {
     assert!(rejection(file, &options).contains("no listener reads it"));
     std::fs::remove_file(&path).unwrap();
     assert!(rejection(file, &options).contains("cannot read"));
+    let of_a = format!("{file}\nlistener.name.a.plain.sasl.jaas.config={PLAIN} user_a=x;");
+    assert!(rejection(&of_a, &options).contains("cannot read"));
+    let of_both = format!("{of_a}\nsasl.jaas.config={PLAIN} user_b=y;");
+    let listeners = describe_listeners(&build_config(&of_both, &options).config);
+    assert_eq!(listeners[..2], ["A SaslSsl 0.0.0.0:1 - a=x", expected[1]]);
 }
 
 #[test]
