@@ -5,19 +5,20 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_lite::future::or;
-use millrace_config::config::ClientSettings;
+use millrace_config::config::{ClientSettings, SourceLogin, TokenSettings};
 use millrace_kafka::{
     ApiKey, ApiVersionsRequest, Call, FRAME_LEN_LEN, MetadataRequest, Request, RequestHeader,
-    Response, SaslAuthenticateRequest, SaslHandshakeRequest, Versions, decode_response,
-    encode_request_contiguous,
+    Response, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, Versions,
+    decode_response, encode_request_contiguous,
 };
 use millrace_latency::display::visible;
 use millrace_model::{ErrorCode, MAX_BATCH_LEN};
 use millrace_net::tcp::TcpClient;
 use millrace_replication::Rejection;
 use millrace_runtime::{blocking, detached, now, random_bits, sleep};
+use millrace_security::sasl::ClientCredentials;
 
-use super::failure;
+use super::{failure, token};
 
 /// Timeout for a connection, and for each part of a response.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -136,20 +137,42 @@ impl Connection {
     }
 
     async fn log_in(&mut self) -> Result<(), Rejection> {
-        let Some(credentials) = self.settings.credentials.clone() else {
-            return Ok(());
+        match self.settings.login.clone() {
+            None => Ok(()),
+            Some(SourceLogin::Password(credentials)) => self.send_password(credentials).await,
+            Some(SourceLogin::Token(settings)) => self.send_token(settings).await,
+        }
+    }
+
+    async fn send_token(&mut self, settings: TokenSettings) -> Result<(), Rejection> {
+        let source = settings.source.clone();
+        let message = detached(move || token::first_message(&settings)).await;
+        let message = message.map_err(|it| it.to_string()).flatten();
+        let message = message
+            .map_err(|reason| failure(format!("no OAuth token for the source: {reason}")))?;
+        self.select_mechanism("OAUTHBEARER").await?;
+        let response = self.authenticate(message).await?;
+        // A broker that rejects a token first sends the reason as a challenge (RFC 7628).
+        let challenge = String::from_utf8_lossy(response.auth_bytes.expose());
+        let code = match (response.error_code, challenge.is_empty()) {
+            (0, false) => ErrorCode::SaslAuthenticationFailed as i16,
+            (code, _) => code,
         };
-        let mechanism = credentials.mechanism().to_owned();
-        let response = self.exchange(SaslHandshakeRequest { mechanism }).await?;
-        let offered = format!("its mechanisms are [{}]", response.mechanisms.join(", "));
-        check(response.error_code, "SaslHandshake", Some(&offered))?;
+        let reason = response
+            .error_message
+            .as_deref()
+            .filter(|it| !it.is_empty());
+        check(code, "the login", reason.or(Some(&challenge)))
+            .inspect_err(|_| token::reject(&source))
+    }
+
+    async fn send_password(&mut self, credentials: ClientCredentials) -> Result<(), Rejection> {
+        self.select_mechanism(credentials.mechanism()).await?;
         let nonce = random_bits().map_err(|error| self.error(error))?;
         let (mut login, first) = credentials.login(&nonce);
         let mut message = Some(first);
-        while let Some(auth_bytes) = message.map(Into::into) {
-            let response = self
-                .exchange(SaslAuthenticateRequest { auth_bytes })
-                .await?;
+        while let Some(auth_bytes) = message {
+            let response = self.authenticate(auth_bytes).await?;
             let reason = match credentials.password.expose() {
                 [b'"', .., b'"'] | [b'\'', .., b'\''] => {
                     Some("the quotes around the password count as a part of it")
@@ -157,15 +180,34 @@ impl Connection {
                 _ => response.error_message.as_deref(),
             };
             check(response.error_code, "the login", reason)?;
-            let lifetime = u32::try_from(response.session_lifetime_ms).ok();
-            let lifetime = lifetime.filter(|ms| *ms > 0);
-            self.login_due = lifetime.map(|ms| now() + Duration::from_millis(ms.into()) * 3 / 4);
             let next;
             (next, login) =
                 blocking(move || (login.step(response.auth_bytes.expose()), login)).await;
             message = next.map_err(|reason| self.error(reason))?;
         }
         Ok(())
+    }
+
+    async fn select_mechanism(&mut self, mechanism: &str) -> Result<(), Rejection> {
+        let mechanism = mechanism.to_owned();
+        let response = self.exchange(SaslHandshakeRequest { mechanism }).await?;
+        let offered = format!("its mechanisms are [{}]", response.mechanisms.join(", "));
+        check(response.error_code, "SaslHandshake", Some(&offered))
+    }
+
+    /// Sends a message of the login, and notes when the session ends.
+    async fn authenticate(
+        &mut self,
+        message: Vec<u8>,
+    ) -> Result<SaslAuthenticateResponse, Rejection> {
+        let auth_bytes = message.into();
+        let response = self
+            .exchange(SaslAuthenticateRequest { auth_bytes })
+            .await?;
+        let lifetime = u32::try_from(response.session_lifetime_ms).ok();
+        let lifetime = lifetime.filter(|ms| *ms > 0);
+        self.login_due = lifetime.map(|ms| now() + Duration::from_millis(ms.into()) * 3 / 4);
+        Ok(response)
     }
 
     async fn exchange<R: Call>(&mut self, request: R) -> Result<R::Response, Rejection> {

@@ -2,7 +2,7 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | `connection`, `client` | a connection to a source's broker; requests to its cluster |
+//! | `connection`, `token`, `client` | a connection to a source's broker; its OAuth token; requests to its cluster |
 //! | `source`, `link` | a shard's leader lookups, and its fetch session with one broker |
 //! | `copy` | the task of a partition that this shard leads |
 //! | `peers` | queries to the leaders and coordinators of this cluster |
@@ -33,6 +33,7 @@ mod source;
 mod source_groups;
 mod status;
 mod supervisor;
+mod token;
 mod topics;
 mod verify;
 mod visibility;

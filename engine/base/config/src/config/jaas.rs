@@ -56,6 +56,15 @@ impl Module {
         found.map(|(_, value)| value)
     }
 
+    /// Returns the options whose names start with `prefix`, without it.
+    pub(super) fn options_with_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let options = self.options.iter();
+        options.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.expose())))
+    }
+
     pub(super) fn has_users(&self) -> bool {
         let mut names = self.options.iter();
         names.any(|(name, _)| name.starts_with(USER_PREFIX))

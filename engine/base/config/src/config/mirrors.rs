@@ -66,9 +66,45 @@ pub struct ClientSettings {
     /// The TLS configuration, if the protocol has TLS.
     pub tls: Option<ClientTls>,
     /// The credentials, if the protocol has SASL.
-    pub credentials: Option<ClientCredentials>,
+    pub login: Option<SourceLogin>,
     /// The names of the file's settings that have no effect.
     pub unused: Vec<String>,
+}
+
+/// How to log in with SASL.
+#[derive(Clone, Debug)]
+pub enum SourceLogin {
+    /// PLAIN or SCRAM.
+    Password(ClientCredentials),
+    /// OAUTHBEARER.
+    Token(TokenSettings),
+}
+
+/// The settings of OAUTHBEARER.
+#[derive(Clone, Debug)]
+pub struct TokenSettings {
+    /// Where the tokens come from.
+    pub source: TokenSource,
+    /// The names and values of the SASL extensions (KIP-342).
+    pub extensions: Vec<(String, String)>,
+}
+
+/// Where OAuth tokens come from (KIP-768).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TokenSource {
+    /// A file in which another program keeps a current token.
+    File(PathBuf),
+    /// A provider that takes the client credentials grant.
+    Endpoint {
+        /// The URL of its token endpoint.
+        url: String,
+        /// The client's ID.
+        client_id: Password,
+        /// The client's secret.
+        client_secret: Password,
+        /// The scope to request.
+        scope: Option<Password>,
+    },
 }
 
 impl ClientSettings {
@@ -111,7 +147,7 @@ impl ClientFile<'_> {
             bootstrap: self.bootstrap()?,
             client_id: self.take("client.id").unwrap_or("millrace-mirror".into()),
             tls: has_tls.then(|| self.tls()).transpose()?,
-            credentials: has_sasl.then(|| self.credentials()).transpose()?,
+            login: has_sasl.then(|| self.login()).transpose()?,
             unused: self.unused(),
         })
     }
@@ -155,11 +191,17 @@ impl ClientFile<'_> {
         self.take("ssl.truststore.type");
         self.take("ssl.keystore.type");
         let password = self.password("ssl.truststore.password");
+        // librdkafka's `probe` searches for the system's certificates, which are the default here.
+        let is_probe = |it: &String| properties::unquoted(it.trim()) == "probe";
+        self.entries
+            .retain(|name, it| name != "ssl.ca.location" || !is_probe(it));
         let store = self.path("ssl.truststore.location");
         let trust = match store.or_else(|| self.path("ssl.ca.location")) {
+            Some(path) if path.is_dir() => Some(TrustSource::InlinePem(read_ca_directory(&path)?)),
             Some(path) => Some(TrustSource::Store { path, password }),
             None => self
                 .take("ssl.truststore.certificates")
+                .or_else(|| self.take("ssl.ca.pem"))
                 .map(TrustSource::InlinePem),
         };
         let key = self.key()?;
@@ -187,8 +229,10 @@ impl ClientFile<'_> {
             self.path("ssl.key.location"),
         );
         let inline = (
-            self.take("ssl.keystore.certificate.chain"),
-            self.password("ssl.keystore.key"),
+            self.take("ssl.keystore.certificate.chain")
+                .or_else(|| self.take("ssl.certificate.pem")),
+            self.password("ssl.keystore.key")
+                .or_else(|| self.password("ssl.key.pem")),
         );
         Ok(Some(match (files, inline) {
             ((None, None), (None, None)) => return Ok(None),
@@ -206,21 +250,29 @@ impl ClientFile<'_> {
         }))
     }
 
-    fn credentials(&mut self) -> Result<ClientCredentials, String> {
+    fn login(&mut self) -> Result<SourceLogin, String> {
         let name = self.take("sasl.mechanism");
         let name = name.or_else(|| self.take("sasl.mechanisms"));
-        let scram = match name.and_then(|it| Mechanism::from_name(&it.to_ascii_uppercase())) {
+        let name = name.unwrap_or_default().to_ascii_uppercase();
+        let modules = self.take(jaas::INLINE).map(|it| jaas::parse_modules(&it));
+        let modules = modules
+            .transpose()
+            .map_err(|reason| format!("{}: {reason}", jaas::INLINE))?;
+        let module = modules.as_ref().and_then(|it| it.first());
+        let scram = match Mechanism::from_name(&name) {
             Some(Mechanism::Plain) => None,
             Some(Mechanism::Scram(hash)) => Some(hash),
-            _ => Err("sasl.mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")?,
+            _ if name == "OAUTHBEARER" => return self.token(module).map(SourceLogin::Token),
+            _ if name == "AWS_MSK_IAM" => Err(
+                "sasl.mechanism AWS_MSK_IAM is not supported; turn on SASL/SCRAM or TLS client authentication in the MSK cluster, beside IAM",
+            )?,
+            _ => Err("sasl.mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")?,
         };
-        let (user, password) = match self.take(jaas::INLINE) {
-            Some(text) => {
-                let modules = jaas::parse_modules(&text);
-                let modules = modules.map_err(|reason| format!("{}: {reason}", jaas::INLINE))?;
-                let option = |name| modules.first()?.option(name).cloned();
-                (option("username"), option("password"))
-            }
+        let (user, password) = match module {
+            Some(module) => (
+                module.option("username").cloned(),
+                module.option("password").cloned(),
+            ),
             None => {
                 let (user, password) = (
                     self.password("sasl.username"),
@@ -241,11 +293,67 @@ impl ClientFile<'_> {
         if jaas::is_placeholder(&password) {
             return Err("the password is a ${...} placeholder, which is not resolved".into());
         }
-        Ok(ClientCredentials {
+        Ok(SourceLogin::Password(ClientCredentials {
             scram,
             user: user.expose().to_owned(),
             password: Secret::from(password.expose().to_owned()),
-        })
+        }))
+    }
+
+    fn token(&mut self, module: Option<&jaas::Module>) -> Result<TokenSettings, String> {
+        // These select the only way of getting a token that there is here.
+        self.take("sasl.login.callback.handler.class");
+        self.take("sasl.oauthbearer.method");
+        let url = self.take("sasl.oauthbearer.token.endpoint.url").ok_or(
+            "OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url, with the URL of a provider or a file: URL of a token; Java plugins and MSK's IAM are not supported",
+        )?;
+        let mut value = |names: &[&str], option| {
+            let mut settings = names.iter().map(|it| format!("sasl.oauthbearer.{it}"));
+            let value = settings
+                .find_map(|name| self.take(&name))
+                .map(Password::new);
+            value.or_else(|| module?.option(option).cloned())
+        };
+        let source = match url.strip_prefix("file:") {
+            Some(path) => TokenSource::File(path.strip_prefix("//").unwrap_or(path).into()),
+            None => {
+                let id = value(&["client.credentials.client.id", "client.id"], "clientId");
+                let secret = value(
+                    &["client.credentials.client.secret", "client.secret"],
+                    "clientSecret",
+                );
+                let (client_id, client_secret) = id.zip(secret).ok_or(
+                    "OAUTHBEARER needs clientId and clientSecret in sasl.jaas.config, or sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret",
+                )?;
+                if jaas::is_placeholder(&client_secret) {
+                    return Err(
+                        "the client secret is a ${...} placeholder, which is not resolved".into(),
+                    );
+                }
+                TokenSource::Endpoint {
+                    url,
+                    client_id,
+                    client_secret,
+                    scope: value(&["scope"], "scope"),
+                }
+            }
+        };
+        let listed = self.take("sasl.oauthbearer.extensions").unwrap_or_default();
+        let listed = listed.split(',').filter(|it| !it.trim().is_empty());
+        let listed = listed.map(|it| it.trim().split_once('=').unwrap_or_default());
+        let options = module
+            .into_iter()
+            .flat_map(|it| it.options_with_prefix("extension_"));
+        let mut extensions = Vec::new();
+        for (name, value) in listed.chain(options) {
+            let is_name =
+                !["", "auth"].contains(&name) && name.bytes().all(|it| it.is_ascii_alphabetic());
+            if !is_name || value.contains(char::is_control) {
+                return Err("an OAUTHBEARER extension must be NAME=VALUE, with a name of letters other than `auth`".into());
+            }
+            extensions.push((name.to_owned(), value.to_owned()));
+        }
+        Ok(TokenSettings { source, extensions })
     }
 
     fn take(&mut self, name: &str) -> Option<String> {
@@ -265,6 +373,21 @@ impl ClientFile<'_> {
             true => path,
             false => self.directory.join(path),
         })
+    }
+}
+
+/// Returns the PEM files of a directory of CA certificates, as OpenSSL uses one.
+fn read_ca_directory(path: &Path) -> Result<String, String> {
+    let entries =
+        std::fs::read_dir(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let texts = entries.filter_map(|it| file::read(&it.ok()?.path()).ok());
+    let texts = Vec::from_iter(texts.filter(|it| it.contains("-----BEGIN CERTIFICATE-----")));
+    match texts.is_empty() {
+        true => Err(format!(
+            "{} has no PEM file with a certificate",
+            path.display()
+        )),
+        false => Ok(texts.join("\n")),
     }
 }
 
@@ -292,10 +415,58 @@ mod tests {
                 settings.unused,
                 ["SSL_ca", "session.timeout.ms", "1 with an unknown name"]
             );
-            let credentials = settings.credentials.unwrap();
+            let Some(SourceLogin::Password(credentials)) = settings.login else {
+                panic!("{login}");
+            };
             assert_eq!(credentials.mechanism(), "SCRAM-SHA-256");
             assert_eq!(credentials.user, "ann");
             assert_eq!(credentials.password.expose(), b"p=w");
+        }
+    }
+
+    #[test]
+    fn files_of_java_and_librdkafka_give_the_same_token_settings() {
+        let common = "bootstrap.servers=a:1\nsecurity.protocol=sasl_plaintext\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=https://a/token\n";
+        for login in [
+            "sasl.login.callback.handler.class=H\nsasl.jaas.config=M required clientId='id' clientSecret='s' scope='all' extension_logicalCluster='c';",
+            "sasl.oauthbearer.method=oidc\nsasl.oauthbearer.client.id=id\nsasl.oauthbearer.client.secret=s\nsasl.oauthbearer.scope=all\nsasl.oauthbearer.extensions=logicalCluster=c",
+        ] {
+            let settings = parse(&format!("{common}{login}")).unwrap();
+            assert!(settings.unused.is_empty(), "{:?}", settings.unused);
+            let Some(SourceLogin::Token(token)) = settings.login else {
+                panic!("{login}");
+            };
+            let expected = TokenSource::Endpoint {
+                url: "https://a/token".into(),
+                client_id: Password::new("id"),
+                client_secret: Password::new("s"),
+                scope: Some(Password::new("all")),
+            };
+            assert_eq!(token.source, expected);
+            assert_eq!(token.extensions, [("logicalCluster".into(), "c".into())]);
+        }
+    }
+
+    #[test]
+    fn librdkafka_can_name_a_directory_of_cas_or_contain_one() {
+        let pem = include_str!("../../../../../net/tests/material/ca.pem");
+        let directory = tempfile::tempdir().unwrap();
+        let with = |setting: &str| {
+            parse(&format!(
+                "bootstrap.servers=a:1\nsecurity.protocol=ssl\n{setting}"
+            ))
+        };
+        let location = format!("ssl.ca.location={}", directory.path().display());
+        std::fs::write(directory.path().join("README"), "text").unwrap();
+        assert!(with(&location).unwrap_err().contains("no PEM file"));
+        std::fs::write(directory.path().join("1a2b3c4d.0"), pem).unwrap();
+        let inline = format!("ssl.ca.pem={}", pem.replace('\n', "\\n"));
+        for setting in [
+            &location,
+            &inline,
+            &format!("ssl.ca.location=probe\n{inline}"),
+        ] {
+            assert!(with(setting).unwrap().unused.is_empty());
         }
     }
 
@@ -306,6 +477,14 @@ mod tests {
             ("bootstrap.servers=ann:hunter2@a:1", "bootstrap.servers"),
             ("security.protocol=hunter2", "security.protocol"),
             (&format!("{sasl}GSSAPI"), "sasl.mechanism"),
+            (&format!("{sasl}AWS_MSK_IAM"), "SASL/SCRAM"),
+            (&format!("{sasl}OAUTHBEARER"), "token.endpoint.url"),
+            (
+                &format!(
+                    "{sasl}OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file:a\nsasl.oauthbearer.extensions=hunter2"
+                ),
+                "extension",
+            ),
             (
                 &format!("{sasl}PLAIN\nsasl.jaas.config=M required password=\"hunter2"),
                 "sasl.jaas.config",

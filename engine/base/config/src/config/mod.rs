@@ -72,7 +72,7 @@ pub use listeners::{KafkaListener, ListenerProtocol};
 pub use live::differences;
 pub use log_level::{KAFKA_LEVELS, LogLevel, ROOT_LOGGER};
 pub use manual::manual;
-pub use mirrors::{ClientSettings, MirrorSources};
+pub use mirrors::{ClientSettings, MirrorSources, SourceLogin, TokenSettings, TokenSource};
 pub use security::{Security, SuperUsers};
 pub use stores::{
     StoreConfig, StoreCredentials, StoreEncryption, StoreEndpoint, StoreRegion, StoreSources,
