@@ -59,6 +59,8 @@ pub struct EndpointCounters {
     pub accepted: Cell<u64>,
     /// Connections established and then closed because the shard was at its limit.
     pub rejected: Cell<u64>,
+    /// When that last happened.
+    pub last_rejected_at: Cell<Option<Instant>>,
     /// Attempts ignored because too many handshakes were in progress.
     pub postponed: Cell<u64>,
     /// Attempts that required address validation.
@@ -298,6 +300,8 @@ impl Shared {
         match established.or(timeout).await {
             Ok(connection) if decision == AdmissionDecision::Reject => {
                 add(&self.counters.rejected, 1);
+                let now = millrace_runtime::now();
+                self.counters.last_rejected_at.set(Some(now));
                 self.reject(&connection);
             }
             Ok(connection) => {

@@ -80,15 +80,23 @@ const ENFILE: i32 = 23;
 /// EIO, ENODATA, EBADMSG and EILSEQ, with which devices and file systems report a bad block.
 const MEDIUM_ERRORS: [i32; 4] = [5, 61, 74, 84];
 
+fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
+fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(EMFILE | ENFILE))
+}
+
 impl DiskError {
     /// Whether the device is full, a quota is exceeded, or too many files are open. These
     /// conditions clear without a restart once resources are freed.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        matches!(
-            self.source.kind(),
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-        ) || matches!(self.source.raw_os_error(), Some(EMFILE | ENFILE))
+        is_out_of_space(&self.source) || is_out_of_descriptors(&self.source)
     }
 
     /// Whether the error may affect only some of the requested blocks.

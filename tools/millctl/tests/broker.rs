@@ -9,6 +9,7 @@ mod broker {
     mod commands;
     mod groups;
     mod growth;
+    mod health;
     mod recovery;
     mod topic_changes;
 }

@@ -23,7 +23,7 @@ use millrace_shard::shard::services::{BlockedClients, UnavailablePartition};
 use millrace_shard::shard::{Shard, recovery};
 use serde::{Deserialize, Serialize};
 
-use super::{Page, PageError, Query, TopicFilter, json, text};
+use super::{Page, PageError, Query, TopicFilter, json, limits, text};
 use crate::operations::storage_status;
 
 pub(super) const KEYS: &[&str] = &["format", "limit", "topic", "partition"];
@@ -178,7 +178,7 @@ fn condition(shard: &Shard) -> ProblemsDocument {
     ProblemsDocument {
         version: VERSION,
         not_ready: not_ready(shard).map(str::to_owned),
-        disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
+        disk: storage_status::disk_fault_name(shard.condition().disk).map(str::to_owned),
         is_cpu_throttled: shard.is_cpu_throttled(),
         certificates: shard.certificates().load_errors(),
         ..ProblemsDocument::default()
@@ -205,6 +205,8 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument,
         storage: storage.problems(),
         filling: storage.nearly_full_directories(),
         mirrors: crate::mirror::health(shard).await?,
+        open_files: limits::open_files_failure(),
+        limits: limits::warnings(shard).await?,
         clock: shard.clock().with(|clock| clock.problems()),
         expiring: expiring.collect(),
         repairs: (repairs != RepairCounts::default()).then_some(repairs),

@@ -37,6 +37,7 @@ mod health;
 mod held_back;
 mod hist;
 mod history;
+mod limits;
 mod partitions;
 mod query;
 mod replicas;

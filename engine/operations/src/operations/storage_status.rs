@@ -12,9 +12,11 @@ use millrace_latency::storage::{
 use millrace_macros::boxed;
 use millrace_model::{ShardId, sort};
 use millrace_replication::Rejection;
+use millrace_replication::cluster::DiskFault;
 use millrace_shard::clock;
 use millrace_shard::partition::{BacklogCause, Directory, Partition, TierStatus};
 use millrace_shard::shard::Shard;
+use millrace_storage::disk::files::Shortages;
 
 use super::directories::is_cordoned;
 
@@ -81,6 +83,14 @@ async fn collect_local(shard: Rc<Shard>) -> StorageDocument {
     part
 }
 
+/// Returns the name of a fault, unless the disk counts as full only for lack of file descriptors.
+pub(crate) fn disk_fault_name(fault: Option<DiskFault>) -> Option<&'static str> {
+    match fault? {
+        DiskFault::Full if Shortages::current().lacks_only_descriptors() => None,
+        fault => Some(fault.name()),
+    }
+}
+
 fn directory(shard: &Shard, directory: &Directory) -> DirectoryEntry {
     let state = directory.state();
     let fault = match shard.directories().all().len() {
@@ -89,7 +99,7 @@ fn directory(shard: &Shard, directory: &Directory) -> DirectoryEntry {
     };
     let name = match state.failure() {
         Some(_) => "offline",
-        None => fault.map_or("online", |it| it.name()),
+        None => disk_fault_name(fault).unwrap_or("online"),
     };
     let space = state.space();
     DirectoryEntry {

@@ -130,8 +130,9 @@ impl ClusterSnapshot {
 
     fn check_metadata(&self, findings: &mut Findings) {
         if self.controller.is_none() {
-            let text =
-                "this broker knows no leader of the metadata quorum: metadata cannot be changed";
+            let text = "this broker knows no leader of the metadata quorum: metadata cannot be changed. \
+                 Start a majority of the voters; if they cannot return, accept the loss of their \
+                 changes with `millctl cluster recover`";
             findings.add(Level::Failure, Subject::Cluster, text.to_owned());
         }
         // The responding broker's metadata may be empty or stale, and wrongly look healthy.
@@ -225,10 +226,15 @@ fn check_storage(id: BrokerId, report: &ProblemsDocument, findings: &mut Finding
         };
         add(Level::Failure, text);
     }
-    for problem in &report.storage {
+    for problem in report.open_files.iter().chain(&report.storage) {
         add(Level::Failure, format!("broker {id}: {problem}"));
     }
-    for warning in report.filling.iter().chain(&report.mirrors) {
+    for warning in report
+        .filling
+        .iter()
+        .chain(&report.mirrors)
+        .chain(&report.limits)
+    {
         add(Level::Warning, format!("broker {id}: {warning}"));
     }
     // Damage that is not repaired is among the replicas' problems.
@@ -429,6 +435,8 @@ mod tests {
             ("not_ready", json!("no keys"), Failure, "not ready: no keys"),
             ("disk", json!("slow"), Failure, "disk of broker 2 is slow"),
             ("storage", json!(["down"]), Failure, "broker 2: down"),
+            ("open_files", json!("limit"), Failure, "broker 2: limit"),
+            ("limits", json!(["refused"]), Warning, "broker 2: refused"),
             ("clock", json!(["stepped"]), Warning, "broker 2: stepped"),
             ("filling", json!(["/a"]), Warning, "broker 2: /a"),
             ("certificates", json!(["a.pem"]), Degraded, "used: a.pem"),

@@ -39,6 +39,12 @@ pub struct ProblemsDocument {
     /// `/readyz` omits them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clock: Vec<String>,
+    /// That the broker cannot open files or accept connections now. `/readyz` omits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open_files: Option<String>,
+    /// The limits on open files and connections that were reached recently. `/readyz` omits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<String>,
     /// The damage that was found and repaired, if any. `/readyz` omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repairs: Option<RepairCounts>,
@@ -130,7 +136,8 @@ pub struct ProblemEntry {
     pub topic: String,
     /// The partition.
     pub partition: u32,
-    /// `damaged`, `failed`, `disk_full`, `offline`, or `blocked` for share groups and delayed records.
+    /// `damaged`, `failed`, `disk_full`, `out_of_descriptors`, `offline`, or `blocked`
+    /// for share groups and delayed records.
     pub trouble: String,
     /// When the problem was detected, in milliseconds since the Unix epoch.
     pub since_ms: i64,
@@ -153,6 +160,9 @@ impl fmt::Display for ProblemsDocument {
         }
         for problem in &self.mirrors {
             writeln!(f, "{}", visible(problem, MAX_MESSAGE_CHARS))?;
+        }
+        for limit in self.open_files.iter().chain(&self.limits) {
+            writeln!(f, "limit: {}", visible(limit, MAX_MESSAGE_CHARS))?;
         }
         for problem in &self.clock {
             writeln!(f, "clock: {}", visible(problem, MAX_MESSAGE_CHARS))?;

@@ -19,6 +19,8 @@ use millrace_runtime::sleep;
 use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
+use millrace_shard::shard::endpoints::ConnectionLimit;
+use millrace_storage::disk::files::Shortages;
 
 use super::connection::{Connection, Handoff, MovingConnection};
 use super::socket_buffers::{BufferShare, SocketBuffers};
@@ -98,15 +100,18 @@ impl Connections {
         listener: &ServedListener,
         requested_limit: usize,
         buffers: Option<ByteSize>,
-    ) -> Option<ConnectionPermit> {
+    ) -> Result<ConnectionPermit, ConnectionLimit> {
         // Allow at least one connection, so that a limit of 0 can be reverted.
         let limit = requested_limit.max(1).min(self.limit.get());
         if self.permits.load(Ordering::Relaxed) >= limit {
-            return None;
+            return Err(match self.limit.get() < requested_limit {
+                true => ConnectionLimit::OpenFiles,
+                false => ConnectionLimit::Kafka,
+            });
         }
-        let slot = listener.take_slot()?;
+        let slot = listener.take_slot().ok_or(ConnectionLimit::Listener)?;
         self.permits.fetch_add(1, Ordering::Relaxed);
-        Some(ConnectionPermit {
+        Ok(ConnectionPermit {
             permits: Arc::clone(&self.permits),
             buffers: buffers.map(|budget| self.buffers.share(budget.as_usize(), limit)),
             _listener: slot,
@@ -188,6 +193,7 @@ async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcc
         match time_slice.wait_for(or(draining, accepted)).await {
             Some(Ok(socket)) => admit(&shard, &listener, socket),
             Some(Err(error)) => {
+                Shortages::record(&error);
                 millrace_log::warn!(%error, "accepting a Kafka connection failed");
                 sleep(ACCEPT_PAUSE).await;
             }
@@ -213,21 +219,20 @@ fn admit(shard: &Rc<Shard>, listener: &ServedListener, socket: TcpConnection) {
     let metrics = shard.metrics();
     let requested_limit = shard.connections_limit();
     let buffers = shard.config().budgets.buffers;
-    let Some(permit) =
-        shard
-            .service::<KafkaShard>()
-            .connections()
-            .permit(listener, requested_limit, buffers)
-    else {
-        metrics.count(Counter::KafkaConnectionsRefused);
-        millrace_log::debug!(listener = listener.name(), peer = %socket.peer(), "closed a Kafka connection that exceeds the connection limit");
-        return;
+    let connections = shard.service::<KafkaShard>().connections();
+    let permit = match connections.permit(listener, requested_limit, buffers) {
+        Ok(permit) => permit,
+        Err(limit) => {
+            shard.refuse_connection(limit);
+            millrace_log::debug!(listener = listener.name(), peer = %socket.peer(), ?limit, "closed a Kafka connection that exceeds the connection limit");
+            return;
+        }
     };
     let account = shard.quotas().of_address(socket.peer().ip());
     if let Some(account) = account {
         let throttle_time = account.throttle_time();
         if !throttle_time.is_zero() {
-            metrics.count(Counter::KafkaConnectionsRefused);
+            shard.refuse_connection(ConnectionLimit::CreationRate);
             millrace_log::debug!(peer = %socket.peer(), "closed a Kafka connection that exceeds connection_creation_rate");
             shard.spawn(async move {
                 // Delay the close, or the client would reconnect immediately.

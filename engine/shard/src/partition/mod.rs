@@ -59,8 +59,10 @@ use millrace_model::{
 use millrace_replication::Rejection;
 use millrace_replication::partition::{Acks, Input};
 use millrace_storage::disk::ShardDisk;
-use millrace_storage::{Appended, Guard, Latch, Log, LogProblem};
+use millrace_storage::{Appended, Guard, Latch, Log};
+
 use millrace_wire::Ack;
+use problems::ProblemKind;
 
 use crate::budget::Permit;
 use crate::clock;
@@ -534,8 +536,17 @@ impl Partition {
     /// Builds an error whose message names the partition and, if it is the cause, the full disk.
     fn rejection(&self, code: ErrorCode, reason: impl std::fmt::Display) -> Rejection {
         let name = self.name();
-        let message = match self.log.problem() {
-            Some(LogProblem::Latched(Latch::Full)) if code == ErrorCode::KafkaStorageError => {
+        let problem = self.log.problem();
+        let cause = problem.filter(|_| code == ErrorCode::KafkaStorageError);
+        let message = match cause.as_ref().map(ProblemKind::of) {
+            Some(ProblemKind::OutOfDescriptors) => {
+                let broker = self.context.broker;
+                format!(
+                    "{name} on broker {broker}: {}",
+                    problems::OUT_OF_DESCRIPTORS
+                )
+            }
+            Some(ProblemKind::DiskFull) => {
                 let (broker, space) = (self.context.broker, self.directory().describe_space());
                 format!(
                     "{name}: the disk of broker {broker} is full ({space}); records are refused until there is room"

@@ -9,7 +9,11 @@ use std::sync::Arc;
 
 use millrace_controller::{FullFile, FullFiles};
 use millrace_model::{LogId, PartitionId, Timestamp, TopicId};
+use millrace_storage::disk::files::Shortages;
 use millrace_storage::{Latch, LogProblem};
+
+pub(crate) const OUT_OF_DESCRIPTORS: &str =
+    "the limit on open files is reached: records are refused until files can be opened";
 
 /// The kind of problem that a log has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,8 +22,10 @@ pub enum ProblemKind {
     Damaged,
     /// A write failed. The log is read-only until the broker restarts.
     Failed,
-    /// The disk is full or no more files can be opened. Appends are rejected until there is room.
+    /// The disk is full. Appends are rejected until there is room.
     DiskFull,
+    /// No more files can be opened. Appends are rejected until descriptors are free.
+    OutOfDescriptors,
 }
 
 impl ProblemKind {
@@ -29,11 +35,15 @@ impl ProblemKind {
             Self::Damaged => "damaged",
             Self::Failed => "failed",
             Self::DiskFull => "disk_full",
+            Self::OutOfDescriptors => "out_of_descriptors",
         }
     }
 
-    const fn of(problem: &LogProblem) -> Self {
+    pub(super) fn of(problem: &LogProblem) -> Self {
         match problem {
+            LogProblem::Latched(Latch::Full) if Shortages::current().lacks_only_descriptors() => {
+                Self::OutOfDescriptors
+            }
             LogProblem::Latched(Latch::Failed(_)) => Self::Failed,
             LogProblem::Latched(Latch::Full) => Self::DiskFull,
             LogProblem::Latched(Latch::Damaged { .. })
@@ -69,7 +79,7 @@ struct ProblemEntry {
     kind: ProblemKind,
     since: Timestamp,
     description: Arc<str>,
-    /// Reports that the disk is full.
+    /// Reports that the broker cannot write, so that its leaderships move.
     _full: Option<FullFile>,
 }
 
@@ -101,9 +111,13 @@ impl LogProblems {
             };
         };
         let kind = ProblemKind::of(problem);
+        let cause = match kind {
+            ProblemKind::OutOfDescriptors => OUT_OF_DESCRIPTORS.to_owned(),
+            _ => problem.to_string(),
+        };
         let description = match log.companion_kind() {
-            Some(companion) => format!("in the {} log: {problem}", companion.suffix()).into(),
-            None => problem.to_string().into(),
+            Some(companion) => format!("in the {} log: {cause}", companion.suffix()).into(),
+            None => cause.into(),
         };
         let before = by_log.get(&log).filter(|before| before.kind == kind);
         let since = before.map_or(now, |before| before.since);
@@ -114,7 +128,7 @@ impl LogProblems {
             Some(_) => ProblemChange::Unchanged,
             None => ProblemChange::Started(kind),
         };
-        let _full = (kind == ProblemKind::DiskFull).then(|| full_files.add());
+        let _full = (*problem == LogProblem::Latched(Latch::Full)).then(|| full_files.add());
         by_log.insert(
             log,
             ProblemEntry {

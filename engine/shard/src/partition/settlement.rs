@@ -7,6 +7,7 @@ use millrace_model::{ErrorCode, Offset};
 use millrace_replication::partition::Acks;
 
 use super::Partition;
+use super::problems::OUT_OF_DESCRIPTORS;
 use super::problems::{ProblemChange, ProblemKind};
 use super::waiting::UnsettledFrame;
 use crate::budget::Permit;
@@ -76,6 +77,18 @@ impl Partition {
                 // Run retention, which may free space, and check for space afterwards.
                 self.context
                     .schedule_maintenance(self.id, clock::timestamp());
+            }
+            (ProblemChange::Started(ProblemKind::OutOfDescriptors), _) => {
+                millrace_log::error!(partition = self.name(), "{OUT_OF_DESCRIPTORS}");
+                // Maintenance repeats the write.
+                self.context
+                    .schedule_maintenance(self.id, clock::timestamp());
+            }
+            (ProblemChange::Ended(ProblemKind::OutOfDescriptors), _) => {
+                millrace_log::info!(
+                    partition = self.name(),
+                    "files can be opened again: records are accepted"
+                );
             }
             (ProblemChange::Ended(ProblemKind::DiskFull), _) => {
                 let space = self.directory().describe_space();

@@ -12,6 +12,7 @@ use millrace_controller::{Condition, DiskProbe};
 use millrace_macros::boxed;
 use millrace_replication::cluster::DiskFault;
 use millrace_runtime::sleep;
+use millrace_storage::disk::files::Shortages;
 use millrace_storage::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode, ShardDisk};
 
 use super::Shard;
@@ -109,6 +110,11 @@ fn log(shard: &Shard, before: Condition, after: Condition) {
         Some(DiskFault::Slow | DiskFault::Hung) if shard.is_cpu_throttled() => {
             millrace_log::error!(
                 "writes are slow while the CPU quota throttles this broker: raise the quota; other brokers take over the partitions that have enough healthy replicas"
+            )
+        }
+        Some(DiskFault::Full) if Shortages::current().lacks_only_descriptors() => {
+            millrace_log::error!(
+                "the limit on open files is reached: other brokers take over the partitions that have enough healthy replicas"
             )
         }
         Some(fault) => millrace_log::error!(

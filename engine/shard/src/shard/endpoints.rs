@@ -1,10 +1,13 @@
 //! The endpoints on which a shard serves clients, and the certificates that they present.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use millrace_net::ShardEndpoint;
 
+use super::Shard;
 use super::certificates::{Certificates, LoadedCertificates};
 use crate::metrics::{Counter, ShardMetrics};
 
@@ -13,6 +16,41 @@ pub(super) struct ClientEndpoints {
     certificates: Certificates,
     quic: OnceCell<ShardEndpoint>,
     http: OnceCell<SocketAddr>,
+    /// When a Kafka connection was last refused at each limit.
+    refusals: RefCell<BTreeMap<ConnectionLimit, Instant>>,
+}
+
+/// A limit at which a shard refuses connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ConnectionLimit {
+    /// The shard's share of `max.connections`, for the native protocol.
+    Native,
+    /// The same for the Kafka protocol.
+    Kafka,
+    /// The `max.connections` of a listener.
+    Listener,
+    /// The shard's share of the limit on open files.
+    OpenFiles,
+    /// The `connection_creation_rate` of a client's address.
+    CreationRate,
+}
+
+impl Shard {
+    /// Records that a Kafka connection was refused.
+    pub fn refuse_connection(&self, limit: ConnectionLimit) {
+        self.metrics.count(Counter::KafkaConnectionsRefused);
+        let mut refusals = self.endpoints.refusals.borrow_mut();
+        refusals.insert(limit, millrace_runtime::now());
+    }
+
+    /// Returns the limits at which connections were refused, each with the last time.
+    pub fn refused_connections(&self) -> BTreeMap<ConnectionLimit, Instant> {
+        let mut refusals = self.endpoints.refusals.borrow().clone();
+        let quic = self.endpoints.quic.get();
+        let native = quic.and_then(|it| it.counters().last_rejected_at.get());
+        refusals.extend(native.map(|at| (ConnectionLimit::Native, at)));
+        refusals
+    }
 }
 
 impl ClientEndpoints {
@@ -21,6 +59,7 @@ impl ClientEndpoints {
             certificates: Certificates::new(certificates),
             quic: OnceCell::new(),
             http: OnceCell::new(),
+            refusals: RefCell::default(),
         }
     }
 

@@ -17,7 +17,7 @@ mod deadlines;
 mod deleted_logs;
 mod directories;
 pub mod dynamic;
-mod endpoints;
+pub mod endpoints;
 pub mod exchange;
 mod features;
 mod in_sync_changes;

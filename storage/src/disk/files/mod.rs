@@ -13,6 +13,7 @@ mod backlog;
 mod probe;
 mod reclaim;
 mod shared_sync;
+mod shortage;
 #[cfg(test)]
 mod tests;
 
@@ -33,6 +34,7 @@ use super::{
 
 pub use self::probe::{DirectIo, probe};
 use self::shared_sync::SharedSync;
+pub use self::shortage::Shortages;
 
 /// A shard's file-backed disk. Clones share state.
 #[derive(Clone)]
@@ -422,6 +424,7 @@ fn list_sorted(path: &Path) -> io::Result<Vec<DirEntry>> {
 }
 
 fn error(operation: &'static str, path: &Path, source: io::Error) -> DiskError {
+    Shortages::record(&source);
     DiskError {
         operation,
         path: path.to_owned(),

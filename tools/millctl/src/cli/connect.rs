@@ -29,6 +29,9 @@ const CA_VARIABLE: &str = "MILLRACE_CA";
 /// Timeout for checking whether an unresponsive address accepts TCP connections.
 const TCP_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// Timeout for a broker that may well be down.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Time for which a connection is attempted again, because the broker may be starting.
 const STARTUP_WAIT: Duration = Duration::from_secs(5);
 
@@ -122,15 +125,28 @@ impl BrokerOptions {
                  broker on this machine"
             )));
         }
-        let mut options = ConnectOptions::trusting(self.trust()?);
-        options.credentials = self.credentials()?;
-        options.request_timeout = Duration::from_secs(self.timeout);
-        options.connect_timeout = options.connect_timeout.min(options.request_timeout);
-        let pins = self.pins();
+        let (options, pins) = (
+            self.options(Duration::from_secs(self.timeout))?,
+            self.pins(),
+        );
         let client = self.connect_during_startup(options).await;
         let client = client.map_err(|error| self.connection_failure(&error))?;
         pins.report_changes();
         Ok(client)
+    }
+
+    /// Makes one short attempt to connect to one address.
+    pub(super) async fn probe(&self, address: &str) -> Result<Client, Failure> {
+        let client = Client::connect_to(address, self.options(PROBE_TIMEOUT)?).await;
+        client.map_err(|error| failure(&error))
+    }
+
+    fn options(&self, timeout: Duration) -> Result<ConnectOptions, Failure> {
+        let mut options = ConnectOptions::trusting(self.trust()?);
+        options.credentials = self.credentials()?;
+        options.request_timeout = timeout;
+        options.connect_timeout = options.connect_timeout.min(timeout);
+        Ok(options)
     }
 
     async fn connect_during_startup(&self, options: ConnectOptions) -> Result<Client, ClientError> {

@@ -242,13 +242,18 @@ async fn run_online(
     }
     let client = broker.connect().await?;
     let pins = broker.pins();
-    let outcome = run_command(&client, command, output).await;
+    let outcome = run_command(&client, broker, command, output).await;
     client.close().await;
     pins.report_changes();
     outcome
 }
 
-async fn run_command(client: &Client, command: Command, output: &Output) -> Result<(), Failure> {
+async fn run_command(
+    client: &Client,
+    broker: &BrokerOptions,
+    command: Command,
+    output: &Output,
+) -> Result<(), Failure> {
     match command {
         Command::Topic(command) => topic::run(client, command, output).await,
         Command::Group(command) => group::run(client, command, output).await,
@@ -256,7 +261,7 @@ async fn run_command(client: &Client, command: Command, output: &Output) -> Resu
         Command::Storage(command) => storage::run(client, command, output).await,
         Command::Mirror(command) => mirror::run(client, command, output).await,
         Command::Transactions(command) => transactions::run(client, command, output).await,
-        Command::Cluster(command) => cluster::run(client, command, output).await,
+        Command::Cluster(command) => cluster::run(client, broker, command, output).await,
         Command::User(command) => user::run(client, command, output).await,
         Command::Acl(command) => acl::run(client, command, output).await,
         Command::Produce(produce) => produce::run(client, produce, output).await,

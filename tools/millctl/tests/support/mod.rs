@@ -49,8 +49,13 @@ impl TestBroker {
             data_dir: dir.path().join("data"),
             quic: free_address(),
             log_file: dir.path().join("broker.log"),
-            args: ["--http", "127.0.0.1:0", "--kafka", "none"]
+            args: ["--http", "127.0.0.1:0"]
                 .iter()
+                .chain(
+                    ["--kafka", "none"]
+                        .iter()
+                        .filter(|_| !args.contains(&"--kafka")),
+                )
                 .chain(args)
                 .map(Into::into)
                 .collect(),
@@ -86,6 +91,14 @@ impl TestBroker {
 
     pub(crate) fn kill(&mut self) {
         self.process.take().unwrap().kill().unwrap();
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.as_ref().unwrap().id()
+    }
+
+    pub(crate) fn address(&self) -> std::net::SocketAddr {
+        self.command.quic
     }
 
     pub(crate) fn data_dir(&self) -> &Path {

@@ -106,6 +106,14 @@ pub(super) fn problems(copies: &[MetadataCopy]) -> Vec<String> {
     problems
 }
 
+/// Explains that two brokers with the same cluster id belong to different clusters, if they do.
+pub(super) fn separate_clusters(local: &MetadataCopy, other: &MetadataCopy) -> Option<String> {
+    let (local_state, other_state) = (local.state.as_ref()?, other.state.as_ref()?);
+    is_different_cluster(local_state, other_state).then(|| {
+        different_cluster_message(local.broker.0, local_state, other.broker.0, other_state)
+    })
+}
+
 fn different_cluster_message(
     local_id: u32,
     local: &CopyState,

@@ -15,11 +15,11 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::super::connect::failure;
+use super::super::connect::{BrokerOptions, failure};
 use super::super::exit::{Exit, Failure};
 use super::super::output::Output;
 use super::describe::Partitions;
-use super::{copies, format_ids};
+use super::{addresses, copies, format_ids};
 
 /// Timeout for a broker's report on its logs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,14 +36,21 @@ struct Health {
     metadata: Vec<copies::CopySummary>,
 }
 
-pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure> {
+pub(super) async fn run(
+    client: &Client,
+    options: &BrokerOptions,
+    output: &Output,
+) -> Result<(), Failure> {
     let cluster = client.describe_cluster().await;
     let cluster = cluster.map_err(|error| failure(&error))?;
     // A failover is to be reported, not awaited.
     let client = &client.with_retry_timeout(Duration::ZERO);
     let metadata = copies::fetch_states(client).await;
-    let (cluster_snapshot, transactions) =
-        tokio::join!(snapshot(client, &cluster), transactions(client, &cluster));
+    let (cluster_snapshot, transactions, other_clusters) = tokio::join!(
+        snapshot(client, &cluster),
+        transactions(client, &cluster),
+        addresses::problems(options, &cluster, metadata.first()),
+    );
     let mut findings = cluster_snapshot.findings();
     findings.extend(transactions);
     let unhealthy = [Level::Failure, Level::Degraded];
@@ -51,6 +58,7 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
         findings.split_at(findings.partition_point(|it| it.subject < Subject::Cluster));
     let problems = [
         texts(causes, &unhealthy),
+        other_clusters,
         copies::problems(&metadata),
         texts(others, &unhealthy),
         partitions(&cluster.troubled, cluster.partitions),

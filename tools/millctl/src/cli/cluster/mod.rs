@@ -1,6 +1,7 @@
 //! `millctl cluster`: inspects a cluster, manages its brokers and replicas, and runs local
 //! clusters.
 
+mod addresses;
 mod balance;
 mod change;
 mod copies;
@@ -16,6 +17,7 @@ use clap::Subcommand;
 use millrace_client::Client;
 use millrace_model::BrokerId;
 
+use super::connect::BrokerOptions;
 use super::exit::Failure;
 use super::output::Output;
 
@@ -117,6 +119,7 @@ pub(super) async fn run_local(command: &LocalCommand, output: &Output) -> Result
 
 pub(super) async fn run(
     client: &Client,
+    options: &BrokerOptions,
     command: ClusterCommand,
     output: &Output,
 ) -> Result<(), Failure> {
@@ -124,7 +127,7 @@ pub(super) async fn run(
         ClusterCommand::Local(_) | ClusterCommand::Recover(_) => unreachable!("needs no broker"),
         ClusterCommand::Verify => verify::run(client, output).await,
         ClusterCommand::Describe => describe::run(client, output).await,
-        ClusterCommand::Health => health::run(client, output).await,
+        ClusterCommand::Health => health::run(client, options, output).await,
         ClusterCommand::Decommission(decommission) => {
             change::decommission(client, decommission, output).await
         }
