@@ -101,7 +101,7 @@ impl<D: Disk> Storage<D> {
         merged
     }
 
-    /// Replaces a shard's entries. After a crash, the file has either the old or the new ones.
+    /// Durably replaces a shard's entries. After a crash, the file has either the old or the new ones.
     ///
     /// # Errors
     /// [`DiskError`]; the call can be repeated.
@@ -122,7 +122,8 @@ impl<D: Disk> Storage<D> {
         file.write_at(&self.shared.page_of(&encode(entries)), 0)
             .await?;
         file.sync().await?;
-        disk.rename(&new, &path).await
+        disk.rename(&new, &path).await?;
+        disk.sync_dir(&dir).await
     }
 
     async fn read_high_watermarks(&self, path: &Path) -> Option<HighWatermarks> {

@@ -274,6 +274,8 @@ fn starts_with_magic(bytes: &[u8], magic: u32) -> bool {
 /// The contents of a file after its valid data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct TrailingData {
+    /// The position at which the scan has stopped.
+    pub start: Position,
     /// Whether any byte is not zero.
     pub has_data: bool,
     /// The position after the last such byte.

@@ -136,7 +136,8 @@ impl<D: Disk> Shared<D> {
     ) -> Result<TrailingData, DiskError> {
         const { assert!(TrailingData::OVERLAP <= BLOCK_LEN) };
         let (len, mut trailing) = (file.len().await?, TrailingData::default());
-        let mut at = scanner.position().block_floor();
+        trailing.start = scanner.position();
+        let mut at = trailing.start.block_floor();
         while at.0 < len {
             let chunk_len = read_len(SCAN_READ_LEN + BLOCK_LEN, len - at.0);
             let PartialRead { page, error } = self.read_partial(file, at.0, chunk_len).await?;

@@ -63,9 +63,8 @@ fn a_full_disk_delays_the_cut_of_a_corrupt_write() {
     assert!(is_on_disk(&machine, 49));
     machine.disk.set_capacity(None);
     let later = millrace_model::Timestamp(now().0 + 60_000);
-    let maintained = log.clone();
-    machine.run(async move { maintained.maintain(later).await });
-    machine.fill(&log, 1);
+    log.append(later, &[frame(20, None)]).unwrap();
+    machine.write(&log);
     assert_eq!(kept(&log), [KeptContent::CorruptTail(Offset(20))]);
     assert_eq!(machine.records(&log, Offset(0)), expected(0..30));
     assert!(is_on_disk(&machine, 49));

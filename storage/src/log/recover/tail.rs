@@ -52,7 +52,7 @@ impl<D: Disk> Recovery<'_, D> {
             erase(Proof::Obsolete).await?;
             "no record follows".to_owned()
         } else {
-            let is_torn = trailing.is_recycled || self.is_incomplete(base, end).await?;
+            let is_torn = trailing.is_recycled || self.is_incomplete(base, trailing.start).await?;
             let tail = InvalidTail {
                 segment: base,
                 bytes,

@@ -172,7 +172,10 @@ impl Partition {
         }
         if let Some(replica) = self.role.replica.borrow_mut().as_mut() {
             replica.await_comparison(self.role.awaits_comparison.get());
-            replica.restore_high_watermark(self.restored_high_watermark());
+            // Another replica may turn out to have a better log.
+            if !self.role.awaits_comparison.get() {
+                replica.restore_high_watermark(self.restored_high_watermark());
+            }
             if self.shares_in_sync() {
                 replica.share_in_sync();
             }

@@ -130,7 +130,7 @@ impl Partition {
         let replica = self.role.replica.borrow();
         match replica.as_ref().and_then(Replica::as_leader) {
             Some(leader) => leader.visible_end(),
-            // A restarted replica knows only a lower bound.
+            // A restarted replica begins with the lowest possible high watermark.
             None if self.awaits_comparison() => None,
             None => Some(self.role.high_watermark.get()),
         }

@@ -82,7 +82,8 @@ fn committed_backup(script: &Script) -> Option<PathBuf> {
 #[test]
 fn only_batches_that_both_replicas_lack_are_lost() {
     for (seed, min_in_sync) in [(1, "1"), (1, "2"), (2, "1"), (2, "2")] {
-        for kind in Damage::ALL.into_iter().filter(|it| *it != Damage::Older) {
+        let is_corruption = |it: &Damage| !matches!(it, Damage::Older | Damage::Misplaced(_));
+        for kind in Damage::ALL.into_iter().filter(is_corruption) {
             let script = two_replicas(seed, &[("min.insync.replicas", min_in_sync)]);
             damage(&script, 3, 0, Damage::Missing);
             damage(&script, 2, 0, Damage::Flipped(0));

@@ -32,24 +32,27 @@ impl Cluster {
     /// unchanged, undoes the mistake, and checks that all records are served.
     pub(super) fn check_undone(&self, before: &[Snapshot]) {
         let script = &self.script;
-        let disks = || self.brokers.iter().map(|it| script.disk(*it));
-        let misplaced = Vec::from_iter(disks().map(|it| files::snapshot(&it)));
+        let misplaced = self.snapshots();
         self.brokers.iter().for_each(|it| script.restart(*it));
         script.advance(Duration::from_secs(15));
-        self.brokers.iter().for_each(|it| script.crash(*it));
-        for ((disk, before), misplaced) in disks().zip(before).zip(&misplaced) {
+        for ((&broker, before), misplaced) in self.brokers.iter().zip(before).zip(&misplaced) {
             let paths = before.keys().chain(misplaced.keys());
             let changed = Vec::from_iter(paths.filter(|it| before.get(*it) != misplaced.get(*it)));
             for path in changed.iter().filter(|it| misplaced.contains_key(**it)) {
-                let content = disk.content(path).ok();
+                let content = script.disk(broker).content(path).ok();
                 assert!(
                     content.as_ref() == misplaced.get(*path),
                     "{} has changed",
                     path.display()
                 );
             }
+            script.crash(broker);
             for path in changed {
-                files::replace(&disk, path, before.get(path).map(Vec::as_slice));
+                files::replace(
+                    &script.disk(broker),
+                    path,
+                    before.get(path).map(Vec::as_slice),
+                );
             }
         }
         self.brokers.iter().for_each(|it| script.restart(*it));

@@ -101,13 +101,13 @@ fn the_uncommitted_records_of_a_crashed_leader_are_kept_without_a_warning() {
         script.isolate(2);
         super::restarts::write_uncommitted(&script, 2);
         script.crash(2);
-        script.world.heal_network();
         assert_eq!(script.produce(10..20), 10);
         if restarts_leader {
             script.crash(3);
             script.restart(3);
             assert_eq!(script.produce(20..30), 20);
         }
+        script.world.heal_network();
         script.restart(2);
         until_all_in_sync(&script);
         // Not even retention removes the copy.
