@@ -41,6 +41,13 @@ impl EpochSkip {
         }
     }
 
+    /// Returns whether two epochs of a partition are so far apart that a skip may lie between them.
+    /// The `earlier` one may itself be among the skipped ones.
+    #[must_use]
+    pub const fn may_separate(earlier: LeaderEpoch, later: LeaderEpoch) -> bool {
+        later.0.saturating_sub(earlier.0) >= MARGIN.start / 2
+    }
+
     /// Returns a skip for a partition in epoch `assigned` that has records of epoch `stored`.
     #[must_use]
     pub const fn beyond(

@@ -186,7 +186,9 @@ impl Quorum {
         if self.has_live_leader(now) {
             return;
         }
-        let granted = message.term > self.hard_state.term && self.is_up_to_date(last);
+        let granted = message.term > self.hard_state.term
+            && self.is_up_to_date(last)
+            && !self.is_forgotten(now, last.0);
         let response = self.message(message.from, Body::PreVoteResponse { granted });
         let term = if granted {
             message.term
@@ -263,7 +265,7 @@ impl Quorum {
         }
         self.announced = (term, leader);
         if leader.is_some() {
-            self.rollback.record_leader();
+            self.rollback.record_leader(term);
         }
         effects.push(match leader {
             Some(leader) if leader == self.id => Effect::BecameLeader { term },

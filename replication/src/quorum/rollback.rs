@@ -34,6 +34,9 @@ const MIN_SKIPPED_TERMS: u64 = 1_000;
 /// The number is random, because a forgotten election may have skipped terms too.
 const MAX_SKIPPED_TERMS: u64 = 10_000;
 
+/// More terms than elections can use up within [`LONG_ABSENCE_MS`].
+const MAX_UNSEEN_TERMS: u64 = 20;
+
 /// A node's wait for the support of all members.
 #[derive(Debug, Default)]
 pub(super) struct RollbackGuard {
@@ -42,6 +45,8 @@ pub(super) struct RollbackGuard {
     running_voters: BTreeSet<BrokerId>,
     support: Option<Support>,
     unconfirmed_term: Option<Term>,
+    /// The term of the last leader that the node has seen.
+    leader_term: Option<Term>,
 }
 
 /// A series of pre-vote rounds that a majority has supported, but not all members.
@@ -53,7 +58,8 @@ struct Support {
 }
 
 impl RollbackGuard {
-    pub(super) fn record_leader(&mut self) {
+    pub(super) fn record_leader(&mut self, term: Term) {
+        self.leader_term = Some(term);
         (self.is_restarted, self.support) = (false, None);
         self.running_voters.clear();
     }
@@ -103,6 +109,15 @@ impl Quorum {
         (self.rollback.is_restarted || was_absent)
             && self.log.last_term() > Term::default()
             && !is_planted(Planted::RestartTrustsMajority)
+    }
+
+    /// Returns whether a candidate's log ends in a term that the current majority has forgotten.
+    /// That term can be the higher one, but the candidate lacks what was committed since. The
+    /// refusal ends in case no other node can be elected.
+    pub(super) fn is_forgotten(&self, now: Timestamp, last_term: Term) -> bool {
+        let is_unseen = |seen: Term| last_term.0 > seen.0 + MAX_UNSEEN_TERMS;
+        self.rollback.leader_term.is_some_and(is_unseen)
+            && now < add_ms(self.leader_live_until, LONG_ABSENCE_MS)
     }
 
     /// Returns the term in which to campaign with the pre-votes of a majority, or `None` to wait for

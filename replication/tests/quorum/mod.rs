@@ -180,6 +180,46 @@ fn a_node_acknowledges_no_entry_that_contradicts_its_snapshot() {
 }
 
 #[test]
+fn a_voter_that_has_just_had_a_leader_supports_no_log_from_a_forgotten_term() {
+    for (at, last_term, granted) in [
+        (1_000, 7, true),
+        (1_000, 3_000, false),
+        (6_000, 3_000, true),
+    ] {
+        let (mut node, mut effects) = (voter(5), Vec::new());
+        let message = |from, term, body| {
+            let (from, to, term) = (BrokerId(from), BrokerId(1), Term(term));
+            Input::Message(Message {
+                from,
+                to,
+                term,
+                body,
+            })
+        };
+        let heartbeat = Body::Append {
+            previous: Index(1),
+            previous_term: Term(5),
+            commit: Index(1),
+            entries: Vec::new(),
+        };
+        node.handle(Timestamp(0), message(3, 5, heartbeat), &mut effects);
+        let request = Body::PreVote {
+            last_index: Index(9),
+            last_term: Term(last_term),
+        };
+        node.handle(
+            Timestamp(at),
+            message(2, last_term + 1, request),
+            &mut effects,
+        );
+        let expected = Body::PreVoteResponse { granted };
+        let is_expected =
+            |effect: &Effect| matches!(effect, Effect::Send(it) if it.body == expected);
+        assert!(effects.iter().any(is_expected), "{effects:?}");
+    }
+}
+
+#[test]
 fn a_voter_supports_only_candidates_with_its_entries() {
     for (last_term, granted) in [(Term(4), false), (Term(5), true)] {
         let (mut node, mut effects) = (voter(5), Vec::new());

@@ -62,6 +62,11 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     if let Some(outdated) = condition.outdated {
         return Some(outdated.reason());
     }
+    if condition.awaits_voters {
+        return Some(
+            "the broker has not joined its cluster yet: it waits up to 30 s for a voter that may have later metadata, which its log names",
+        );
+    }
     if shard.check_joined().is_err() {
         return Some("the broker has not joined its cluster yet");
     }

@@ -13,7 +13,7 @@ use millrace_replication::partition::ReplicaSettings;
 
 use super::Shard;
 use super::opening::remove;
-use super::recovery::PeerReplicas;
+use super::recovery::{PeerReplicas, later_epochs};
 use super::replica_streams::{PeerStream, StreamEnds};
 use crate::partition::replicas::{Link, ProducerLoad, ReplicaContext, ReplicaContextParts, image};
 use crate::partition::{Partition, partition_name};
@@ -123,8 +123,10 @@ impl Shard {
         let broker_statuses = image::broker_statuses(&cluster, partition.id(), state);
         partition.set_companions(cluster.companions(partition.id().topic));
         self.candidates.assign(self.broker(), partition, state);
-        if self.tiering().must_recover(partition.id()) {
-            // The leadership begins with the change that clears the mark.
+        if later_epochs::check_own_log(self, partition, state)
+            || self.tiering().must_recover(partition.id())
+        {
+            // The role begins with the change that skips the epochs or clears the mark.
             let mut state = state.clone();
             state.leader = None;
             return partition.apply_assignment(&state, broker_statuses, broker_epoch);

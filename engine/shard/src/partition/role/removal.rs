@@ -12,6 +12,7 @@ use std::ops::{Range, RangeInclusive};
 
 use futures_lite::future::or;
 use millrace_model::{LeaderEpoch, Offset};
+use millrace_replication::cluster::EpochSkip;
 use millrace_storage::{ChangeError, Latch, TieredStart};
 
 use crate::partition::Partition;
@@ -254,6 +255,7 @@ impl Partition {
         let replicas = self.context.other_replicas.get();
         // The mark of an unclean election reaches the metadata after the election itself.
         self.role.unclean_epoch.get() > Some(*epochs.start())
+            || EpochSkip::may_separate(*epochs.start(), self.leader_epoch())
             || replicas.is_some_and(|it| it.may_have_lost(self.id, &epochs))
     }
 

@@ -21,6 +21,7 @@ use millrace_runtime::{elapsed, now, sleep};
 use millrace_wire::LogState;
 
 use super::catch_up::{self, Outcome, OwnLog, PeerCandidate};
+use super::later_epochs::{self, LaterEpochs};
 use super::requests::{describe, online_shard};
 use super::unverified_epochs;
 use crate::notice::Notify;
@@ -58,6 +59,7 @@ pub(in crate::shard) struct Candidates {
     catching_up: RefCell<BTreeSet<LogId>>,
     /// Describes the committed records that leaders have begun without.
     pub(super) losses: RefCell<Vec<(LogId, String)>>,
+    pub(super) later_epochs: LaterEpochs,
     changed: Notify,
     is_running: Cell<bool>,
 }
@@ -311,6 +313,15 @@ fn decide(
             None if states().any(|it| it == Some(&None)) => {}
             None => awaited.push(broker),
         }
+    }
+    let latest = peer_candidates
+        .iter()
+        .filter_map(PeerCandidate::last_epoch)
+        .max();
+    if let Some(stored) = latest.filter(|it| *it >= election.epoch)
+        && later_epochs::request_skip(shard, log, election.epoch, stored)
+    {
+        return election.retry_at.set(Some(now() + MAX_BACKOFF));
     }
     sort::by_key(&mut peer_candidates, |it| !it.is_witness());
     let plan = peer_candidates

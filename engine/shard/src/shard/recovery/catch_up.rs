@@ -108,6 +108,11 @@ impl PeerCandidate {
         self.is_eligible && self.is_intact()
     }
 
+    /// Returns the latest epoch in the replica's logs.
+    pub(super) fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.logs.iter().filter_map(|it| it.last_epoch).max()
+    }
+
     /// Returns a step if one of the replica's logs is better than that of the candidate for `epoch`.
     /// `peers` are the replicas that have responded.
     pub(super) fn plan(

@@ -7,6 +7,7 @@
 //! | `catch_up` | adopts a better log, or hands the leadership to its replica |
 //! | `differences` | compares a follower's records with its leader's, and starts their repair |
 //! | `high_watermarks` | reveals a log that has lost its end, and restores its high watermark |
+//! | `later_epochs` | makes older metadata skip the leader epochs that logs already have |
 //! | `requests` | describes and reads logs across brokers |
 //! | `scrubber` | validates all stored records periodically |
 //! | `unverified_epochs` | records that a leader may have begun without committed records |
@@ -17,6 +18,7 @@ mod candidates;
 mod catch_up;
 mod differences;
 pub(super) mod high_watermarks;
+pub(super) mod later_epochs;
 mod requests;
 pub(super) mod scrubber;
 pub(super) mod unverified_epochs;

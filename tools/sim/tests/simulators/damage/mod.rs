@@ -5,6 +5,7 @@ mod differences;
 mod matrix;
 mod misplaced;
 mod restarts;
+mod rollback;
 #[cfg(debug_assertions)]
 mod scenarios;
 mod standalone;
