@@ -38,6 +38,15 @@ pub struct ClockComparisons {
     requested: Notify,
 }
 
+impl ClockComparisons {
+    /// A broker without another active one has no comparison to wait for.
+    fn end_start_if_alone(&self, shard: &Shard) {
+        if self.brokers.borrow().is_empty() {
+            shard.clock().with(ExpiryClock::end_start);
+        }
+    }
+}
+
 impl Service for ClockComparisons {
     fn cluster_changed(&self, shard: &Rc<Shard>, _: &[Changed]) {
         if !self.is_started.get() {
@@ -63,9 +72,7 @@ pub fn start(shard: &Rc<Shard>) {
         let comparisons = task_shard.service::<ClockComparisons>();
         comparisons.is_started.set(true);
         comparisons.cluster_changed(&task_shard, &[]);
-        if comparisons.brokers.borrow().is_empty() {
-            task_shard.clock().with(ExpiryClock::end_start);
-        }
+        comparisons.end_start_if_alone(&task_shard);
     });
 }
 
@@ -103,6 +110,7 @@ async fn compare_while_active(shard: Rc<Shard>, broker: BrokerId) {
     }
     comparisons.brokers.borrow_mut().remove(&broker);
     shard.clock().with(|clock| clock.forget_peer(broker));
+    comparisons.end_start_if_alone(&shard);
 }
 
 /// Returns whether the broker has responded in time.
