@@ -328,7 +328,7 @@ fn millis(duration: Duration) -> i64 {
 }
 
 fn span(ms: i64) -> String {
-    age(ms.unsigned_abs() as f64 / 1000.0)
+    age((ms.unsigned_abs() as f64 / 1000.0).round())
 }
 
 #[cfg(test)]

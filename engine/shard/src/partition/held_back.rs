@@ -9,7 +9,6 @@ use millrace_model::{FrameHeader, Offset, ProducerEpoch, ProducerId, Timestamp};
 use millrace_storage::ActiveProducer;
 
 use super::Partition;
-use crate::clock;
 
 /// Time allowed for a transaction to end after its timeout. Kafka waits as long before it reports a
 /// transaction as late.
@@ -38,8 +37,13 @@ pub struct BlockingTransaction {
 impl Partition {
     /// Returns the transaction that holds back the last stable offset, if there is one and this
     /// broker is the leader. Logs a warning once if it has been open for longer than `max_timeout`
-    /// plus a grace period.
-    pub async fn blocking_transaction(&self, max_timeout: Duration) -> Option<BlockingTransaction> {
+    /// plus a grace period. The age counts up to `expiry`, so that a step of the wall clock does not
+    /// make an operator abort a young transaction.
+    pub async fn blocking_transaction(
+        &self,
+        max_timeout: Duration,
+        expiry: Timestamp,
+    ) -> Option<BlockingTransaction> {
         let high_watermark = self.high_watermark();
         let stable_end = self.log.last_stable_offset(high_watermark);
         if stable_end >= high_watermark || !self.is_leader() {
@@ -58,7 +62,7 @@ impl Partition {
             stable_end,
             high_watermark,
             since,
-            is_late: clock::timestamp().0.saturating_sub(since.0) > max_age_ms,
+            is_late: expiry.0.saturating_sub(since.0) > max_age_ms,
         };
         if blocking.is_late && self.reports.record_late_transaction(start) {
             millrace_log::warn!(

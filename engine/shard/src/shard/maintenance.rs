@@ -255,7 +255,10 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
         .add(Counter::SegmentsRemoved, maintained.removed as u64);
     // Called for its side effect: it logs a transaction that has been open too long.
     let _ = partition
-        .blocking_transaction(shard.config().transaction_max_timeout.0)
+        .blocking_transaction(
+            shard.config().transaction_max_timeout.0,
+            shard.clock.expiry(),
+        )
         .await;
     partition.settle();
     partition.write();

@@ -151,10 +151,11 @@ impl Shard {
     /// consumers.
     #[boxed]
     pub async fn blocking_transactions(&self) -> Vec<(LogId, BlockingTransaction)> {
+        let expiry = self.clock.expiry();
         let max_timeout = self.config().transaction_max_timeout.0;
         let (mut transactions, mut pace) = (Vec::new(), self.pace());
         for partition in self.partitions.all_open() {
-            let blocking = partition.blocking_transaction(max_timeout).await;
+            let blocking = partition.blocking_transaction(max_timeout, expiry).await;
             transactions.extend(blocking.map(|blocking| (partition.id().parent(), blocking)));
             pace.step().await;
         }
