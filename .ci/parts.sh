@@ -18,6 +18,7 @@ part_source() {
     step 'format' cargo fmt --all --check
     step 'layers' .ci/layers
     step 'Python: ruff and mypy' .ci/python
+    step 'the differences from Kafka in the manual' tools/interop/compare --manual check
     step 'pure crates and deterministic shards' .ci/purity
     step 'dependencies' .ci/dependencies
     step 'minimum Rust' minimum_rust
@@ -143,7 +144,7 @@ part_clients() {
 collector() { (cd tools/interop/collector && MILLRACE=$OLDPWD/$programs/millrace go test -count=1 .); }
 
 part_features() {
-    local broker=(--broker-binary "$programs/millrace")
+    local broker=(--broker-binary "$programs/millrace") seeds=20
     step 'documented client examples' tools/interop/run "${broker[@]}" --snippets docs/clients.md
     step 'documented queues and delays' tools/interop/run "${broker[@]}" --snippets docs/queues.md
     step 'documented users and ACLs' tools/interop/run "${broker[@]}" --snippets docs/security.md
@@ -151,6 +152,8 @@ part_features() {
     step 'tiered storage: MinIO, kills and a restore' tools/tiering/run --binaries "$programs"
     step 'a hanging transaction' tools/interop/hanging "${broker[@]}"
     step 'a mirror of Kafka' tools/interop/source "${broker[@]}"
+    if release; then seeds=200; fi
+    step 'generated requests, compared with Kafka' tools/interop/compare "${broker[@]}" --seeds "$seeds"
     release || return 0
     step "OpenTelemetry's collector" collector
     step 'a schema registry' tools/interop/schemas "${broker[@]}"

@@ -48,11 +48,11 @@ class Millrace(Broker):
         "group.consumer.session.timeout.ms": "6000",
     }
 
-    def __init__(self, binary, log, arguments=()):
+    def __init__(self, binary, log, arguments=(), overrides=None):
         self.binary = pathlib.Path(binary)
         install.CACHE.mkdir(parents=True, exist_ok=True)
         self.data = tempfile.mkdtemp(prefix="data-", dir=install.CACHE)
-        super().__init__([binary, *arguments], log, data_directory=self.data, settings=self.SETTINGS)
+        super().__init__([binary, *arguments], log, data_directory=self.data, settings={**self.SETTINGS, **(overrides or {})})
 
     def stop(self):
         super().stop()

@@ -44,6 +44,8 @@ SETTINGS = {
     # The shortest that there is: clients renew their login while they are watched.
     "connections.max.reauth.ms": "60000",
     "delegation.token.secret.key": "interop-token-key",
+    # A burst of one second, so that a few batches exceed a quota.
+    "quota.window.num": "2",
 }
 # What a broker's certificate says besides.
 OF_BROKER = {"subjectAltName": "DNS:localhost,IP:127.0.0.1", "extendedKeyUsage": "serverAuth"}
@@ -52,7 +54,7 @@ OF_BROKER = {"subjectAltName": "DNS:localhost,IP:127.0.0.1", "extendedKeyUsage":
 class Secured(Millrace):
     """One broker, closed: everybody has to log in."""
 
-    def __init__(self, binary: pathlib.Path, log: pathlib.Path) -> None:
+    def __init__(self, binary: pathlib.Path, log: pathlib.Path, overrides: Mapping[str, str] | None = None) -> None:
         self.secured = _folder()
         try:
             settings = self.secured / "server.properties"
@@ -67,7 +69,7 @@ class Secured(Millrace):
             (self.secured / "admin.secret").write_text(":".join(ADMIN))
             stated = {**SETTINGS, **tokens.settings(self.secured), **{name: str(self.secured / file) for name, file in files.items()}}
             settings.write_text("".join(f"{name}={value}\n" for name, value in stated.items()))
-            super().__init__(binary, log, ["--config", str(settings)])
+            super().__init__(binary, log, ["--config", str(settings)], overrides)
         except BaseException:
             shutil.rmtree(self.secured, ignore_errors=True)
             raise
@@ -97,10 +99,11 @@ class SecuredApache(Apache):
         "security.elsewhere": "Apache Kafka asks everybody or nobody, wherever they are",
     }
 
-    def __init__(self, log: pathlib.Path, version: str = Apache.DEFAULT_VERSION) -> None:
+    def __init__(self, log: pathlib.Path, version: str = Apache.DEFAULT_VERSION, overrides: Mapping[str, str] | None = None) -> None:
         self.secured = _folder()
         try:
-            super().__init__(log, ["--secured", str(self.secured), "--kafka", version])
+            settings = [f"--set={name}={value}" for name, value in (overrides or {}).items()]
+            super().__init__(log, ["--secured", str(self.secured), "--kafka", version, *settings])
         except BaseException:
             shutil.rmtree(self.secured, ignore_errors=True)
             raise
