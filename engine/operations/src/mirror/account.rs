@@ -32,9 +32,7 @@ pub(super) async fn take_now(
     let filter = scope.map(pattern).transpose()?;
     let mut supervision = Supervision::fetch(shard, name).await?;
     let topics = topics_of(shard, name, filter.as_ref());
-    if !Definition::load(shard, name)?.selection.groups.is_empty()
-        && topics.iter().any(|it| !it.state.stage.is_sealed())
-    {
+    if !Definition::load(shard, name)?.selection.groups.is_empty() && !topics.is_empty() {
         let round = GroupsRequest::new(name, scope, None).send(shard).await?;
         supervision.groups = Some(round.account());
     }

@@ -32,6 +32,14 @@ const GROUPS_PER_REQUEST: usize = 200;
 /// The own settings of each group that has some.
 pub(super) type GroupSettings = BTreeMap<String, BTreeMap<String, String>>;
 
+/// What happens to a setting that differs from the source's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Copy,
+    /// It is only reported, because the mirror is paused or promoted.
+    Compare,
+}
+
 /// Reads the settings of the selected groups, and records those that the source does not show.
 pub(super) async fn read(
     shard: &Shard,
@@ -100,7 +108,8 @@ pub(super) async fn read(
 pub(super) async fn apply(
     shard: &Shard,
     settings: GroupSettings,
-    is_in_use: &dyn Fn(&str) -> bool,
+    mode: Mode,
+    in_use: &BTreeSet<String>,
     account: &mut Account,
 ) {
     let caller = as_broker(shard);
@@ -121,17 +130,27 @@ pub(super) async fn apply(
         desired.retain(|name, value| local.get(name) != Some(&*value));
         let mut copied = count - desired.len();
         desired.retain(|name, value| {
-            let is_kept = local.contains_key(name) && is_in_use(&group);
-            if is_kept {
-                let message = format!("{name}={value} is not copied, because the group is in use here with another value");
-                account.record(Subject::GroupSettings, Outcome::Skipped, describe(message));
-            }
-            !is_kept
+            let (outcome, reason) = if local.contains_key(name) && in_use.contains(&group) {
+                (
+                    Outcome::Skipped,
+                    "the group is in use here with another value",
+                )
+            } else if mode == Mode::Compare {
+                (
+                    Outcome::Missing,
+                    "the mirror is paused or promoted; `millctl mirror sync --group` copies it",
+                )
+            } else {
+                return true;
+            };
+            let message = format!("{name}={value} is not copied, because {reason}");
+            account.record(Subject::GroupSettings, outcome, describe(message));
+            false
         });
         let changes = Vec::from_iter(desired.into_iter().map(|(name, it)| (name, Some(it))));
         // Some settings are valid only together, and one that is invalid must not block the others.
         let together = resource.change(&caller, changes.clone(), Intent::Apply);
-        let is_applied = together.await.is_ok();
+        let is_applied = changes.is_empty() || together.await.is_ok();
         for (name, value) in changes {
             let change = vec![(name.clone(), value.clone())];
             let result = match is_applied {

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::client::{SourceClient, SourceMetadata};
 use super::definition::{MirrorTopic, pattern};
 use super::expiry::{self, Backlog};
+use super::group_settings::Mode;
 use super::peers::{self, PeerQuery, PeerResponse, Positions, as_broker};
 use super::source_groups::{self, FetchedOffset, is_active, is_share_group};
 use super::{failure, group_settings, visibility};
@@ -177,7 +178,13 @@ pub(super) async fn copy(
     let topics = Vec::from_iter(topics.iter().filter(|it| !it.state.stage.is_sealed()));
     let names = topics.iter().map(|it| it.topic.name.to_string());
     let metadata = client.metadata(shard, Some(names.collect())).await?;
+    let is_requested = matches!(selection, GroupSelection::Names(_));
+    let mode = match is_requested || topics.iter().any(|it| it.state.stage.copies()) {
+        true => Mode::Copy,
+        false => Mode::Compare,
+    };
     let topics = BTreeMap::from_iter(topics.into_iter().map(|it| (&*it.topic.name, it)));
+    let mut in_use = BTreeSet::new();
 
     let (mut groups, mut problems, mut others) = (Vec::new(), Vec::new(), Account::default());
     let mut coordinators =
@@ -191,6 +198,9 @@ pub(super) async fn copy(
             let mut group = SourceGroup::new(listed);
             group.report.failure = fetched.as_ref().err().map(|it| it.message.clone());
             for (topic, offsets) in fetched.unwrap_or_default() {
+                if is_sealed(shard, &client.name, &topic) {
+                    in_use.insert(listed.group_id.clone());
+                }
                 group.add(topics.get(&*topic).copied(), offsets);
             }
             group.omit_stopped_topics(&metadata);
@@ -216,9 +226,9 @@ pub(super) async fn copy(
         let settings =
             group_settings::read(shard, client, &coordinators, &is_selected, &mut others);
         let settings = settings.await?;
-        let in_use =
-            BTreeSet::from_iter(copies.iter().filter(|it| it.kept > 0).map(|it| &*it.group));
-        group_settings::apply(shard, settings, &|it| in_use.contains(it), &mut others).await;
+        let advanced = copies.iter().filter(|it| it.kept > 0);
+        in_use.extend(advanced.map(|it| it.group.clone()));
+        group_settings::apply(shard, settings, mode, &in_use, &mut others).await;
         if let GroupSelection::Pattern(text) = selection
             && problems.is_empty()
         {
@@ -227,6 +237,13 @@ pub(super) async fn copy(
         }
     }
     Ok(GroupRound::new(copies, problems, others))
+}
+
+/// Returns whether a topic came from this mirror, and takes nothing from it any more.
+fn is_sealed(shard: &Shard, mirror: &str, topic: &str) -> bool {
+    let cluster = shard.metadata().cluster();
+    let state = cluster.topic_by_name(topic).and_then(|it| it.mirror());
+    state.is_some_and(|it| it.mirror == mirror && it.stage.is_sealed())
 }
 
 impl<'a> SourceGroup<'a> {
@@ -264,12 +281,15 @@ impl<'a> SourceGroup<'a> {
         for (topic, offsets) in &self.topics {
             for &(partition, offset, _) in offsets {
                 let position = log_of(topic, partition).and_then(|log| positions.get(&log));
-                if matches!(position, Some(Ok(it)) if (it.start..it.copied).contains(&offset)) {
+                if let Some(Ok(position)) = position
+                    && (position.start..position.copied).contains(&offset)
+                {
                     backlogs.push(Backlog {
                         group: &self.report.group,
                         topic,
                         partition,
                         offset,
+                        size_cutoff: position.size_cutoff,
                     });
                 }
             }

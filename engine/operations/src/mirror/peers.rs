@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::definition::MirrorTopic;
 use super::groups::{self, GroupOffsets, GroupRound, RetainedOffsets};
 use super::supervisor::{GroupsRequest, Supervision, Supervisor};
-use super::{Mirrors, failure, verify};
+use super::{Mirrors, expiry, failure, verify};
 use crate::coordinator::groups::share::peer::{PeerLog, by_leader};
 use crate::inter_broker::{self, TypedRequest};
 use crate::operations::Caller;
@@ -104,6 +104,9 @@ pub(super) struct Position {
     /// The time since this leader has last copied a batch.
     #[serde(default)]
     pub(super) idle_ms: Option<u64>,
+    /// The offset below which `retention.bytes` would delete records.
+    #[serde(default)]
+    pub(super) size_cutoff: u64,
     pub(super) problem: Option<String>,
 }
 
@@ -204,6 +207,7 @@ async fn position(shard: Rc<Shard>, log: LogId) -> Result<Position, Rejection> {
         committed: committed.0,
         copied: partition.mirrored_end().min(committed).0,
         is_settled: partition.stable_end() == partition.log().accepted_end(),
+        size_cutoff: expiry::size_cutoff(&shard, &partition).map_or(0, |it| it.0),
         ..Position::default()
     };
     if let Some(copy) = shard.service::<Mirrors>().copies.borrow().get(&log) {

@@ -211,6 +211,10 @@ impl Supervisor {
         let round = groups::copy(&shard, &mut client, &topics, selection, Depth::Everything);
         let mut round = Box::pin(round).await?;
         if groups.is_none() {
+            if topics.iter().all(|it| it.state.stage.is_sealed()) {
+                // Only the settings can still be compared.
+                round = GroupRound::new(Vec::new(), round.problems, round.others);
+            }
             if filter.is_none() {
                 mirror.record_groups(&name, &round, Depth::Everything);
             }

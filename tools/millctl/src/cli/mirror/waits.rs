@@ -58,7 +58,11 @@ impl Mirror<'_> {
     ) -> Result<(), Failure> {
         let (started_at, mut noted_at) = (Instant::now(), Instant::now());
         // A promotion cannot be undone, so the warnings come while it can still be interrupted.
-        let account = self.status().await?.account.unwrap_or_default();
+        let account: Account = match self.send(MirrorAction::Account).await {
+            Ok(account) => account,
+            // The source may be retired, or the broker may run an earlier release.
+            Err(_) => self.status().await?.account.unwrap_or_default(),
+        };
         let findings = account.findings.iter();
         findings
             .filter(|it| it.outcome != Outcome::Skipped)
@@ -229,7 +233,16 @@ impl Mirror<'_> {
             it.missing.iter().for_each(describe);
         }
         let account: Account = match account {
-            Some(_) => self.send(MirrorAction::Account).await?,
+            // An error must not hide the differences.
+            Some(_) => self
+                .send(MirrorAction::Account)
+                .await
+                .unwrap_or_else(|failure| {
+                    last_failure
+                        .replace(failure)
+                        .inspect(|it| note(&it.message));
+                    Account::default()
+                }),
             None => {
                 note("only records were compared, because the broker runs an earlier release");
                 Account::default()

@@ -187,3 +187,67 @@ fn a_backlog_that_may_expire_at_the_promotion_is_reported() {
     commit(source, 10);
     assert!(!is_reported());
 }
+
+#[test]
+fn a_backlog_beyond_the_size_limit_is_reported_as_it_is_deleted() {
+    let interval = "log.retention.check.interval.ms = 500";
+    let settings = [
+        ("retention.bytes", "1500000"),
+        ("segment.bytes", "1073741824"),
+    ];
+    let pair = Pair::start(47, &settings, interval);
+    let Pair { source, target } = &pair;
+    for _ in 0..40 {
+        produce(source, "key", Some(&[7; 100_000][..]), None).unwrap();
+    }
+    pair.create(&[("segment.bytes", "1048576")]);
+    pair.wait_until_caught_up();
+    let warning = || {
+        let mut messages = pair.account().findings.into_iter().map(|it| it.message);
+        messages.find(|it| it.contains("beyond its retention.bytes"))
+    };
+    commit(source, 30);
+    assert_eq!(warning(), None);
+    commit(source, 3);
+    let warning = warning().unwrap();
+    pair.promote();
+    target.advance(10 * SECOND);
+    assert_eq!(bounds(source), (0, 40));
+    let deleted = format!("has not read {} offsets", bounds(target).0 - 3);
+    assert!(warning.contains(&deleted), "{deleted}: {warning}");
+}
+
+#[test]
+fn group_settings_are_only_compared_after_the_promotion() {
+    const ISOLATION: &str = "share.isolation.level";
+    let pair = caught_up_pair(48, &[]);
+    let Pair { source, target } = &pair;
+    commit(source, 3);
+    pair.promote();
+    configure_group(source, ISOLATION, "read_committed");
+    pair.assert_finding(Outcome::Missing, ISOLATION);
+    assert_eq!(group_setting(target, ISOLATION), "read_uncommitted");
+    pair.send::<Vec<GroupCopy>>(MirrorAction::SyncGroups(vec![GROUP.into()]));
+    assert_eq!(group_setting(target, ISOLATION), "read_committed");
+    assert!(pair.account().is_complete());
+}
+
+#[test]
+fn a_group_of_a_promoted_topic_keeps_its_local_settings() {
+    const ISOLATION: &str = "share.isolation.level";
+    let pair = caught_up_pair(49, &[]);
+    let Pair { source, target } = &pair;
+    commit(source, 3);
+    configure_group(source, ISOLATION, "read_committed");
+    pair.promote();
+    create_topic(source, "later", &[]);
+    let later = Selection {
+        topics: "later".into(),
+        ..Selection::default()
+    };
+    pair.define(later, true, false);
+    configure_group(target, ISOLATION, "read_uncommitted");
+    target.advance(40 * SECOND);
+    pair.assert_finding(Outcome::Skipped, "in use here");
+    assert_eq!(group_setting(target, ISOLATION), "read_uncommitted");
+}
