@@ -359,6 +359,9 @@ async fn copy_topics(
         source_topics.apply(shard, client, &definition, None).await;
         settings.replace(source_topics.settings_account());
         problems.splice(..0, source_topics.problems);
+    } else if !settings.borrow().is_complete() {
+        // No later comparison would show that the problem has ended.
+        settings.take();
     }
     // A source that has been retired is no problem.
     topics.retain(|it| it.state.stage == MirrorStage::Promoted);

@@ -47,6 +47,8 @@ pub(super) struct SourceTopics {
     adopted: Vec<TopicId>,
     /// The topics that should be copied and are not.
     pub(super) problems: Vec<String>,
+    /// Those of the problems that keep a mirror topic from following the source's settings.
+    outdated: Vec<String>,
     /// The topics that are left out by design.
     pub(super) skipped: Vec<String>,
     /// The settings that are left out or replaced.
@@ -124,6 +126,9 @@ impl SourceTopics {
         account.count(Subject::TopicSettings, Outcome::Copied, copied);
         for note in &self.notes {
             account.record(Subject::TopicSettings, Outcome::Skipped, note.clone());
+        }
+        for problem in &self.outdated {
+            account.record(Subject::TopicSettings, Outcome::Missing, problem.clone());
         }
         account
     }
@@ -217,8 +222,11 @@ impl SourceTopics {
             if let Err(error) = result
                 && (local.is_some() || !is_added())
             {
-                self.problems
-                    .push(format!("topic `{name}`: {}", error.message));
+                let problem = describe_topic(name, &error.message);
+                if local.as_ref().is_some_and(is_followed) {
+                    self.outdated.push(problem.clone());
+                }
+                self.problems.push(problem);
             }
         }
     }
@@ -229,6 +237,7 @@ impl SourceTopics {
             settings: BTreeMap::new(),
             adopted: Vec::new(),
             problems: Vec::new(),
+            outdated: Vec::new(),
             skipped: Vec::new(),
             notes: Vec::new(),
         }
@@ -316,7 +325,15 @@ impl SourceTopics {
                     self.notes.extend(settings.notes.iter().map(describe));
                     self.settings.insert(name.clone(), settings);
                 }
-                Err(reason) => self.problems.push(not_copied(name, &visible(&reason, 300))),
+                Err(reason) => {
+                    let problem = not_copied(name, &visible(&reason, 300));
+                    let cluster = shard.metadata().cluster();
+                    let local = cluster.topic_by_name(name);
+                    if local.is_some_and(|it| it.mirror_stage().is_some()) {
+                        self.outdated.push(problem.clone());
+                    }
+                    self.problems.push(problem);
+                }
             }
         }
         Ok(())

@@ -301,6 +301,12 @@ impl Mirror<'_> {
                 next = part.next;
             }
         }
+        // A copy that catches up before the command ends has still not been compared.
+        if result.lag > 0 && result.missing.is_none() {
+            let is_untested = result.equal + result.compacted == 0;
+            let untested = || "none of its records had been copied yet".to_owned();
+            result.missing = status.shortfall().or_else(|| is_untested.then(untested));
+        }
         if status.missing_partitions > 0 && ["mirroring", "draining"].contains(&&*status.state) {
             // The mirror is about to add them.
             result.lag = result.lag.max(status.lag.unwrap_or(0));

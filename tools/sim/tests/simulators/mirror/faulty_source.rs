@@ -58,6 +58,8 @@ struct Source {
     groups: BTreeMap<String, &'static str>,
     /// Whether the user may describe only the topic and the groups that exist.
     denies_others: bool,
+    /// The error code for the topic's settings.
+    settings_error: i16,
     /// The times that the client has waited for OffsetFetch responses.
     offset_round_trips: u32,
 }
@@ -212,6 +214,7 @@ impl Source {
                     ..Default::default()
                 };
                 let results = vec![DescribeConfigsResult {
+                    error_code: self.settings_error,
                     resource_name: Script::TOPIC.into(),
                     configs: [("cleanup.policy", "delete"), ("retention.ms", "-1")]
                         .map(setting)
@@ -548,4 +551,16 @@ fn every_fetch_version_copies_the_records_and_the_log_start() {
         let verification = pair.verify();
         assert_eq!((verification.equal, verification.missing_before), (4, 0));
     }
+}
+
+#[test]
+fn settings_that_can_no_longer_be_read_are_missing() {
+    let pair = Pair::start(50, &[], "");
+    let source = Source::replace(&pair, 1, 0);
+    source.borrow_mut().settings_error = ErrorCode::TopicAuthorizationFailed as i16;
+    pair.target.advance(40 * SECOND);
+    pair.assert_finding(Outcome::Missing, "DescribeConfigs");
+    source.borrow_mut().settings_error = 0;
+    pair.target.advance(40 * SECOND);
+    assert!(pair.account().is_complete());
 }
