@@ -27,6 +27,8 @@ const GREEDY: &str = "greedy";
 fn start() -> (Rig, Kafka) {
     let rig = Rig::start_with(|config| {
         config.group_min_session_timeout = Period(Duration::from_millis(300));
+        let windows = ("quota.window.num", "2".to_owned());
+        config.settings_of_kafka.extend([windows]);
     });
     let mut admin = connect(&rig);
     admin.topic("t");
@@ -101,6 +103,24 @@ fn a_producer_over_quota_is_stored_and_muted_until_the_quota_is_removed() {
     assert_eq!(response.throttle_time_ms, 0);
     assert_eq!(single_result(response.into()).base_offset, 2);
     assert!(metric(&rig, "millrace_kafka_muted_milliseconds") > 0);
+}
+
+#[test]
+fn a_burst_within_the_default_windows_is_not_throttled() {
+    let rig = Rig::start();
+    let mut admin = connect(&rig);
+    admin.topic("t");
+    for key in ["producer_byte_rate", "consumer_byte_rate"] {
+        limit_greedy(&mut admin, key, Some(110_000.0));
+    }
+    let mut greedy = greedy(&rig);
+    for offset in 0..2 {
+        let request = produce_request(-1, "t", [(0, Some(long_batch()))]);
+        assert_eq!(produced(greedy.call(PRODUCE, request)).throttle_time_ms, 0);
+        let response = fetched(greedy.call(FETCH, fetch_request("t", [(0, offset)])));
+        assert_eq!(response.throttle_time_ms, 0);
+        assert_eq!(records(&response.responses[0].partitions[0]).len(), 1);
+    }
 }
 
 #[test]

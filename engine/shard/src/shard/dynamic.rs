@@ -66,6 +66,7 @@ impl Shard {
         self.apply_access_changes();
         self.apply_settings(None);
         self.limit_connections();
+        self.reload_quotas();
         self.apply_producer_expiration();
         let hold = self.config().clock_step_hold.0;
         self.clock.with(|clock| clock.set_hold(hold));

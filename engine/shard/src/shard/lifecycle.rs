@@ -169,7 +169,7 @@ impl Shard {
                 dynamic::configured_defaults(&config),
             ),
             access: Access::new(parts.rules),
-            quotas: ShardQuotas::new(parts.accounts),
+            quotas: ShardQuotas::new(parts.accounts, config.quota_bursts()),
             controller: parts.controller,
             producer_ids: ProducerIds::default(),
             mesh,

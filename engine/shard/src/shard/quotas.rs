@@ -4,7 +4,7 @@
 //! a shard spend from one [`Meter`], which synchronizes ten times per second with an account shared
 //! by all shards of the broker.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::{Rc, Weak};
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_replication::cluster::{Changed, Cluster};
-use millrace_security::quota::{Account, Allowance, Limit, Quota, QuotaScope, Quotas};
+use millrace_security::quota::{Account, Allowance, Bursts, Limit, Quota, QuotaScope, Quotas};
 
 use super::Shard;
 use crate::notice::{Notified, Notify};
@@ -80,6 +80,7 @@ pub struct ShardQuotas {
     accounts: Arc<Accounts>,
     /// `None` if no quotas are configured.
     quota_set: RefCell<Option<Rc<Quotas>>>,
+    bursts: Cell<Bursts>,
     meters: RefCell<BTreeMap<Key, Weak<Meter>>>,
     changed: Notify,
 }
@@ -92,18 +93,18 @@ impl Accounts {
         u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn open(self: &Arc<Self>, quota: Quota, limit: &Limit) -> SharedAccount {
-        let now = self.now_ms();
+    fn open(self: &Arc<Self>, quota: Quota, limit: &Limit, bursts: Bursts) -> SharedAccount {
+        let (now, burst_ms) = (self.now_ms(), bursts.of(quota));
         let mut open = lock(&self.open);
         let key = (quota, limit.shared_by.clone());
         let account = match open.accounts.get(&key) {
             Some(existing) => {
-                lock(existing).set_rate(now, limit.amount);
+                lock(existing).set_limit(now, limit.amount, burst_ms);
                 Arc::clone(existing)
             }
             None => {
                 open.sweep(now);
-                let account = Arc::new(Mutex::new(Account::new(now, quota, limit.amount)));
+                let account = Arc::new(Mutex::new(Account::new(now, limit.amount, burst_ms)));
                 open.accounts.insert(key, Arc::clone(&account));
                 account
             }
@@ -180,9 +181,10 @@ impl ClientQuotas {
 }
 
 impl ShardQuotas {
-    pub(super) fn new(accounts: Arc<Accounts>) -> Self {
+    pub(super) fn new(accounts: Arc<Accounts>, bursts: Bursts) -> Self {
         Self {
             accounts,
+            bursts: Cell::new(bursts),
             quota_set: RefCell::default(),
             meters: RefCell::default(),
             changed: Notify::default(),
@@ -245,8 +247,7 @@ impl ShardQuotas {
             produced: meter(Quota::ProducerBytes).map(|(meter, _)| meter),
             consumed: meter(Quota::ConsumerBytes),
             time: meter(Quota::RequestTime).map(|(meter, _)| meter),
-            mutations: mutations
-                .map(|limit| self.accounts.open(Quota::ControllerMutations, &limit)),
+            mutations: mutations.map(|limit| self.open(Quota::ControllerMutations, &limit)),
             quota_set,
         })
     }
@@ -254,12 +255,16 @@ impl ShardQuotas {
     /// Returns the connection rate account for an address.
     pub fn of_address(&self, address: IpAddr) -> Option<SharedAccount> {
         let limit = self.quota_set.borrow().as_ref()?.address_limit(address)?;
-        Some(self.accounts.open(Quota::ConnectionRate, &limit))
+        Some(self.open(Quota::ConnectionRate, &limit))
+    }
+
+    fn open(&self, quota: Quota, limit: &Limit) -> SharedAccount {
+        self.accounts.open(quota, limit, self.bursts.get())
     }
 
     fn meter(&self, quota: Quota, limit: &Limit) -> Rc<Meter> {
         // Open the account even if a meter exists, because the limit may have changed.
-        let account = self.accounts.open(quota, limit);
+        let account = self.open(quota, limit);
         let mut meters = self.meters.borrow_mut();
         let key = (quota, limit.shared_by.clone());
         if let Some(existing) = meters.get(&key).and_then(Weak::upgrade) {
@@ -296,8 +301,9 @@ impl Shard {
         &self.quotas
     }
 
-    /// Reloads the quotas from the current metadata.
+    /// Reloads the quotas from the current metadata and configuration.
     pub(super) fn reload_quotas(&self) {
+        self.quotas.bursts.set(self.config().quota_bursts());
         self.quotas.reload(&self.metadata.cluster());
     }
 }
@@ -321,7 +327,11 @@ mod tests {
     #[test]
     fn shards_share_a_quota_and_debt_survives_disconnects() {
         let accounts = Arc::<Accounts>::default();
-        let shards = [0, 1].map(|_| ShardQuotas::new(Arc::clone(&accounts)));
+        let bursts = Bursts {
+            usage_ms: 10_000,
+            mutations_ms: 11_000,
+        };
+        let shards = [0, 1].map(|_| ShardQuotas::new(Arc::clone(&accounts), bursts));
         let meters = || {
             shards
                 .each_ref()
@@ -334,7 +344,7 @@ mod tests {
         assert!(first.throttle_time() > Duration::from_secs(90_000));
         drop((first, other));
         for user in 1..=2 * INITIAL_SWEEP_THRESHOLD {
-            accounts.open(Quota::ProducerBytes, &limit(user, 10.0));
+            accounts.open(Quota::ProducerBytes, &limit(user, 10.0), bursts);
         }
         assert!(lock(&accounts.open).accounts.len() <= INITIAL_SWEEP_THRESHOLD + 1);
         let [_, other] = meters();

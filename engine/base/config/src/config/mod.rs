@@ -46,6 +46,7 @@ mod mirrors;
 mod older_kafka;
 pub mod properties;
 mod quorum;
+mod quotas;
 mod security;
 mod sourced;
 mod stores;

@@ -7,8 +7,6 @@
 //!
 //! Rare events, such as a new topic or connection, are charged to the account directly.
 
-use super::Quota;
-
 /// How long an allowance is valid.
 pub const ALLOWANCE_MS: u64 = 100;
 
@@ -53,10 +51,9 @@ pub struct Renewal {
 }
 
 impl Account {
-    /// Creates a full account that earns `rate` per second.
+    /// Creates a full account that earns `rate` per second, and holds the earnings of `burst_ms`.
     #[must_use]
-    pub fn new(now_ms: u64, quota: Quota, rate: f64) -> Self {
-        let burst_ms = quota.burst_ms();
+    pub fn new(now_ms: u64, rate: f64, burst_ms: u64) -> Self {
         Self {
             rate,
             burst_ms,
@@ -65,11 +62,14 @@ impl Account {
         }
     }
 
-    /// Changes the quota's rate.
-    pub fn set_rate(&mut self, now_ms: u64, rate: f64) {
+    /// Changes the quota. What has been spent stays spent, so a client that is within a raised quota
+    /// is not throttled.
+    pub fn set_limit(&mut self, now_ms: u64, rate: f64, burst_ms: u64) {
         self.refill(now_ms);
-        self.rate = rate;
-        self.balance = self.balance.min(self.max_balance());
+        let previous_max = self.max_balance();
+        (self.rate, self.burst_ms) = (rate, burst_ms);
+        let added = (self.max_balance() - previous_max).max(0.0);
+        self.balance = (self.balance + added).min(self.max_balance());
     }
 
     /// Settles a shard's last allowance and grants a new one. A grant is at most 100 ms of the
@@ -180,7 +180,7 @@ mod tests {
     /// fraction of the quota used.
     fn used(demands: &[f64]) -> f64 {
         const QUOTA: f64 = 1_048_576.0;
-        let mut account = Account::new(0, Quota::ProducerBytes, QUOTA);
+        let mut account = Account::new(0, QUOTA, 1_000);
         let mut shards = vec![(Allowance::default(), 0_u64); demands.len()];
         let mut used = 0.0;
         for now in 0..60_000 {
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn the_reported_wait_is_enough_and_old_debt_is_bounded() {
-        let mut account = Account::new(0, Quota::ProducerBytes, 1_000.0);
+        let mut account = Account::new(0, 1_000.0, 1_000);
         let mut wait_ms = |now, spent: f64| {
             let (returned, requested) = (-spent, 1.0);
             account
@@ -249,7 +249,7 @@ mod tests {
     /// With `controller_mutation_rate=1` (KIP-599).
     #[test]
     fn the_mutation_quota_paces_topic_creation() {
-        let mut account = Account::new(0, Quota::ControllerMutations, 1.0);
+        let mut account = Account::new(0, 1.0, 11_000);
         let (mut now, mut rejected) = (0, 0);
         for _ in 0..50 {
             while let wait @ 1.. = account.owed_ms(now) {
@@ -264,12 +264,22 @@ mod tests {
 
     #[test]
     fn debt_is_repaid_at_the_current_quota() {
-        let mut account = Account::new(0, Quota::ConsumerBytes, 100.0);
+        let mut account = Account::new(0, 100.0, 1_000);
         assert!(account.is_full(0));
         account.spend(0, 1_100.0);
         assert_eq!(account.owed_ms(0), 10_000);
-        account.set_rate(5_000, 500.0);
-        assert_eq!(account.owed_ms(5_000), 1_000);
-        assert!(!account.is_full(6_999) && account.is_full(7_000));
+        account.set_limit(5_000, 500.0, 1_000);
+        assert_eq!(account.owed_ms(5_000), 200);
+        assert!(!account.is_full(6_199) && account.is_full(6_200));
+    }
+
+    #[test]
+    fn a_burst_is_free_up_to_the_window() {
+        let mut account = Account::new(0, 100.0, 10_000);
+        account.spend(0, 1_000.0);
+        assert_eq!(account.owed_ms(0), 0);
+        // A long pause does not allow a larger burst.
+        account.spend(60_000, 1_100.0);
+        assert_eq!(account.owed_ms(60_000), 1_000);
     }
 }

@@ -46,6 +46,26 @@ pub enum QuotaScope {
     Address(IpAddr),
 }
 
+/// How much of a quota an idle client may use at once, in milliseconds of the quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bursts {
+    /// For bytes, request time and connections.
+    pub usage_ms: u64,
+    /// For [`Quota::ControllerMutations`].
+    pub mutations_ms: u64,
+}
+
+impl Bursts {
+    /// Returns the burst for a kind of quota.
+    #[must_use]
+    pub const fn of(self, quota: Quota) -> u64 {
+        match quota {
+            Quota::ControllerMutations => self.mutations_ms,
+            _ => self.usage_ms,
+        }
+    }
+}
+
 impl Quota {
     /// All kinds of quota.
     pub const ALL: [Self; 5] = [
@@ -72,15 +92,6 @@ impl Quota {
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|quota| quota.name() == name)
-    }
-
-    /// Returns the burst capacity, in milliseconds of the quota. One second absorbs the bursts of
-    /// batching clients. Topic changes come from scripts and get as much as Kafka's windows hold.
-    pub(super) const fn burst_ms(self) -> u64 {
-        match self {
-            Self::ControllerMutations => 11_000,
-            _ => 1_000,
-        }
     }
 
     /// Returns whether the quota's value must be a whole number.

@@ -17,4 +17,4 @@ mod limits;
 pub use account::{ALLOWANCE_MS, Account, Allowance, Grant, Renewal};
 pub use entity::{altered_quotas, entity_to_wire, quota_entity};
 pub use filter::QuotaFilter;
-pub use limits::{Limit, Quota, QuotaScope, Quotas};
+pub use limits::{Bursts, Limit, Quota, QuotaScope, Quotas};

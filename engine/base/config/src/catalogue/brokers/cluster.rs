@@ -110,23 +110,13 @@ pub(super) const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        help: "The windows over which quota usage is measured.",
-        no_effect_reason: Some("quotas and replication throttles are enforced without windows"),
+        help: "The windows over which throttled replication is measured.",
+        no_effect_reason: Some("replication throttles are enforced without windows"),
         rows: &[
             int("alter.log.dirs.replication.quota.window.num")
                 .with_default("11")
                 .at_least(1),
             int("alter.log.dirs.replication.quota.window.size.seconds")
-                .with_default("1")
-                .at_least(1),
-            int("controller.quota.window.num")
-                .with_default("11")
-                .at_least(1),
-            int("controller.quota.window.size.seconds")
-                .with_default("1")
-                .at_least(1),
-            int("quota.window.num").with_default("11").at_least(1),
-            int("quota.window.size.seconds")
                 .with_default("1")
                 .at_least(1),
             int("replication.quota.window.num")
