@@ -198,6 +198,16 @@ pub(super) async fn find_coordinator(
             ..Default::default()
         };
     }
+    // The guard checks only batched keys: it cannot tell an empty batch from an empty single key.
+    if let Err(rejection) = authorize_key(&context.caller(), request.key_type, &request.key) {
+        return FindCoordinatorResponse {
+            error_code: rejection.code as i16,
+            error_message: Some(rejection.message),
+            node_id: -1,
+            port: -1,
+            ..Default::default()
+        };
+    }
     let result = coordinator(shard, context, request.key_type, request.key).await;
     FindCoordinatorResponse {
         error_code: result.error_code,
@@ -274,25 +284,7 @@ pub(super) fn authorize_find_coordinator(
     request: &mut FindCoordinatorRequest,
 ) -> Verdict {
     let kind = request.key_type;
-    let may_find = |key: &str| match kind {
-        KEY_TYPE_GROUP => caller.authorize(Operation::Describe, Resource::group(key)),
-        KEY_TYPE_TRANSACTION => {
-            caller.authorize(Operation::Describe, Resource::transactional_id(key))
-        }
-        _ => Ok(()),
-    };
-    if request.coordinator_keys.is_empty() {
-        return match may_find(&request.key) {
-            Ok(()) => guard::allow(),
-            Err(rejection) => guard::reject(FindCoordinatorResponse {
-                error_code: rejection.code as i16,
-                error_message: Some(rejection.message),
-                node_id: -1,
-                port: -1,
-                ..Default::default()
-            }),
-        };
-    }
+    let may_find = |key: &str| authorize_key(caller, kind, key);
     let mut rejected = Vec::new();
     request.coordinator_keys.retain(|key| match may_find(key) {
         Ok(()) => true,
@@ -312,10 +304,16 @@ pub(super) fn authorize_find_coordinator(
         coordinators: rejected,
         ..Default::default()
     };
-    // With no keys left, the request would look like an earlier version.
-    match request.coordinator_keys.is_empty() {
-        true => guard::reject(rejections),
-        false => guard::allow_partially(rejections),
+    guard::allow_partially(rejections)
+}
+
+fn authorize_key(caller: &Caller<'_>, key_type: i8, key: &str) -> Result<(), Rejection> {
+    match key_type {
+        KEY_TYPE_GROUP => caller.authorize(Operation::Describe, Resource::group(key)),
+        KEY_TYPE_TRANSACTION => {
+            caller.authorize(Operation::Describe, Resource::transactional_id(key))
+        }
+        _ => Ok(()),
     }
 }
 
