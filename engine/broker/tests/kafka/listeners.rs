@@ -154,12 +154,12 @@ fn the_connection_limit_of_a_listener_holds_across_shards_and_can_be_reloaded() 
 #[test]
 fn connections_above_the_creation_rate_are_delayed_but_served() {
     let limited = KafkaListener {
-        max_connection_creation_rate: Some(10),
+        max_connection_creation_rate: Some(1),
         ..advertised("LIMITED", "a", 1)
     };
     let rig = start(vec![limited]);
     let started_at = Instant::now();
-    let mut clients: Vec<_> = (0..20).map(|_| connect(&rig, "LIMITED")).collect();
+    let mut clients: Vec<_> = (0..11).map(|_| connect(&rig, "LIMITED")).collect();
     assert!(clients.iter_mut().all(is_served));
     // A lower bound holds on a machine of any speed.
     assert!(started_at.elapsed() >= Duration::from_millis(900));

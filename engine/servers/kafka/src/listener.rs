@@ -179,7 +179,7 @@ async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcc
         let accepted = async {
             let accepted = acceptor.accept().await;
             if accepted.is_ok()
-                && let Some(delay) = listener.creation_delay()
+                && let Some(delay) = listener.creation_delay(shard.quotas().connection_burst())
             {
                 // Further clients wait in the backlog meanwhile, as in Kafka.
                 sleep(delay).await;

@@ -258,6 +258,11 @@ impl ShardQuotas {
         Some(self.open(Quota::ConnectionRate, &limit))
     }
 
+    /// Returns how many seconds of a connection rate may arrive at once.
+    pub fn connection_burst(&self) -> Duration {
+        Duration::from_millis(self.bursts.get().of(Quota::ConnectionRate))
+    }
+
     fn open(&self, quota: Quota, limit: &Limit) -> SharedAccount {
         self.accounts.open(quota, limit, self.bursts.get())
     }

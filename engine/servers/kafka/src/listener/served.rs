@@ -122,9 +122,9 @@ impl ServedListener {
 
     /// Counts a new connection against `max.connection.creation.rate`, and returns how long it must
     /// wait, if at all.
-    pub(super) fn creation_delay(&self) -> Option<Duration> {
+    pub(super) fn creation_delay(&self, burst: Duration) -> Option<Duration> {
         let rate = self.settings.borrow().max_connection_creation_rate?;
-        let delay = self.usage.delay(millrace_runtime::now(), rate);
+        let delay = self.usage.delay(millrace_runtime::now(), rate, burst);
         (!delay.is_zero()).then_some(delay)
     }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The period of `max.connection.creation.rate`. One period's connections may arrive at once.
+/// The period of `max.connection.creation.rate`.
 const RATE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The connections of one listener, counted over all shards. It is accessed only when a connection
@@ -30,14 +30,14 @@ impl ListenerUsage {
     }
 
     /// Counts a new connection, and returns how long it must wait to keep the rate at `per_second`.
-    /// As in Kafka, a rate of 0 still admits one connection per second.
-    pub(super) fn delay(&self, now: Instant, per_second: u32) -> Duration {
+    /// The connections of `burst` may arrive at once. As in Kafka, a rate of 0 still admits one connection per second.
+    pub(super) fn delay(&self, now: Instant, per_second: u32, burst: Duration) -> Duration {
         // The lock guards one assignment, so it cannot be poisoned.
         let mut reserved_until =
             (self.reserved_until.lock()).unwrap_or_else(PoisonError::into_inner);
         let until = reserved_until.map_or(now, |it| it.max(now)) + RATE_PERIOD / per_second.max(1);
         *reserved_until = Some(until);
-        until.saturating_duration_since(now + RATE_PERIOD)
+        (until - now).saturating_sub(burst)
     }
 }
 
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn connections_after_a_burst_are_spaced_evenly() {
         let (usage, start) = (ListenerUsage::default(), Instant::now());
-        let delays = |now| [(); 6].map(|()| usage.delay(now, 4).as_millis());
+        let delays = |now| [(); 6].map(|()| usage.delay(now, 4, RATE_PERIOD).as_millis());
         assert_eq!(delays(start), [0, 0, 0, 0, 250, 500]);
         // A long pause does not allow a larger burst.
         assert_eq!(delays(start + 60 * RATE_PERIOD), [0, 0, 0, 0, 250, 500]);
