@@ -6,6 +6,7 @@ mod support;
 
 mod broker {
     mod access;
+    mod backup;
     mod commands;
     mod groups;
     mod growth;

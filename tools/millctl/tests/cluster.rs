@@ -7,6 +7,7 @@
 mod support;
 
 mod cluster {
+    mod backup;
     mod balancing;
     mod console;
     mod failover;

@@ -11,7 +11,7 @@ use millrace_testkit::transactional_producer::{
 use super::rig::{Cluster, TIMEOUT};
 
 pub(super) const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
+pub(super) const TRANSACTION: i8 = 1;
 
 /// Asks a broker for the coordinator of a group or transactional id.
 pub(super) fn coordinator(

@@ -29,6 +29,12 @@ pub(crate) fn kill(pid: &str) {
     });
 }
 
+/// Copies a directory to a path that does not exist.
+pub(crate) fn copy_directory(from: &Path, to: &Path) {
+    let copied = Command::new("cp").arg("-a").args([from, to]).status();
+    assert!(copied.unwrap().success());
+}
+
 /// A broker owned by one test.
 pub(crate) struct TestBroker {
     dir: TempDir,
