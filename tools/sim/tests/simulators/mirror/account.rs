@@ -241,13 +241,10 @@ fn a_group_of_a_promoted_topic_keeps_its_local_settings() {
     configure_group(source, ISOLATION, "read_committed");
     pair.promote();
     create_topic(source, "later", &[]);
-    let later = Selection {
-        topics: "later".into(),
-        ..Selection::default()
-    };
-    pair.define(later, true, false);
+    pair.send::<()>(MirrorAction::Resume);
     configure_group(target, ISOLATION, "read_uncommitted");
     target.advance(40 * SECOND);
+    assert_eq!(pair.account().topics.copied, 2);
     pair.assert_finding(Outcome::Skipped, "in use here");
     assert_eq!(group_setting(target, ISOLATION), "read_uncommitted");
 }
