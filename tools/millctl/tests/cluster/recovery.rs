@@ -217,7 +217,7 @@ fn a_waiting_leader_remembers_its_loss_across_a_restart() {
         cluster.log(1).contains("no available replica had them")
     });
 
-    // Without a follower, the leader cannot tell which of its records are committed.
+    // The older log ends in the epoch of the stored high watermark, so its record is committed.
     let fetched = eventually("a fetch", || {
         let request = FetchRequest {
             max_wait_ms: 100,
@@ -227,7 +227,7 @@ fn a_waiting_leader_remembers_its_loss_across_a_restart() {
         let data = response.responses.remove(0).partitions.remove(0);
         (data.error_code == 0).then_some(data)
     });
-    assert_eq!(fetched.high_watermark, -1);
+    assert_eq!(fetched.high_watermark, 1);
 }
 
 #[test]

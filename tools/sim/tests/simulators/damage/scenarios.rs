@@ -198,7 +198,8 @@ fn a_leader_with_a_damaged_journal_does_not_truncate_the_others() {
                 assert!(cluster.damage(1, Target::Journal, damage));
                 // Broker 2 is not eligible, so broker 1 is elected.
                 [1, 2].iter().for_each(|it| cluster.script.restart(*it));
-                cluster.script.advance(Duration::from_secs(5));
+                // The quorum first waits for broker 3, because it was running.
+                cluster.script.advance(Duration::from_secs(35));
                 cluster.check();
             }
         },
