@@ -22,8 +22,12 @@ const RECORD_LEN: usize = 1024;
 const WARM_UP: u64 = 8;
 const EXCHANGES: u64 = 32;
 
-/// The work of replication depends on the order of events, so its counts are medians of this many seeds.
+/// The counts depend on the order of events and on the heartbeats that fall among the exchanges, so
+/// each is the lowest of this many seeds. Added work per batch raises it in all of them.
 const SEED_COUNT: u64 = 15;
+
+/// The same for one broker, whose counts vary less.
+const STANDALONE_SEED_COUNT: u64 = 5;
 
 /// A cluster, a topic with a replica on each broker, and a client's requests.
 #[derive(Clone, Copy, Debug)]
@@ -63,16 +67,22 @@ impl Scenario {
     /// If a request fails.
     #[must_use]
     pub fn measure(self) -> (Counts, u64) {
-        let seeds = if self.brokers > 1 { SEED_COUNT } else { 1 };
-        let mut runs = Vec::from_iter((SEED..SEED + seeds).map(|seed| {
+        let seeds = if self.brokers > 1 {
+            SEED_COUNT
+        } else {
+            STANDALONE_SEED_COUNT
+        };
+        let runs = Vec::from_iter((SEED..SEED + seeds).map(|seed| {
             let world = World::new(seed);
             let machines = machines(SEED, self.brokers.into(), self.shards, LITTLE_MEMORY);
             let cluster = ScriptedCluster::start_on("costs", world, machines);
-            cluster.complete(self.run(cluster.client.clone()))
+            // Periodic work falls into a different part of each run.
+            let pause = Duration::from_millis(300 + 7 * (seed - SEED));
+            cluster.complete(self.run(cluster.client.clone(), pause))
         }));
         let counts = std::array::from_fn(|cost| {
-            runs.sort_by_key(|it| it[cost]);
-            runs[runs.len() / 2][cost]
+            let counts = runs.iter().map(|it| it[cost]);
+            counts.min().expect("there is a seed")
         });
         let batches = match self.exchange {
             Exchange::Produce(requests) => requests * self.partitions.unsigned_abs(),
@@ -81,7 +91,7 @@ impl Scenario {
         (counts, EXCHANGES * u64::from(batches))
     }
 
-    async fn run(self, client: Client) -> Counts {
+    async fn run(self, client: Client, pause: Duration) -> Counts {
         create(&client, TOPIC, self.partitions, self.brokers.into(), &[]).await;
         let mut producer = ready_leader(&client, TOPIC, 0).await;
         let mut consumer = Consumer {
@@ -93,7 +103,7 @@ impl Scenario {
         };
         for number in 0..WARM_UP + EXCHANGES {
             if number <= WARM_UP {
-                sleep(Duration::from_millis(300)).await;
+                sleep(pause).await;
                 counts::start(CLIENT);
             }
             match self.exchange {

@@ -144,12 +144,12 @@ impl KeyedLoad {
 /// # Panics
 /// If a request fails.
 #[must_use]
-pub fn journal_bandwidth(device_rate: u32) -> f64 {
+pub fn journal_bandwidth(seed: u64, device_rate: u32) -> f64 {
     const PRODUCERS: i32 = 32;
     const BATCHES: i32 = 64;
     const BURST: Duration = Duration::from_millis(40);
     let settings = "shard.memory.bytes = \"96MiB\"\njournal = \"on\"";
-    let cluster = ScriptedCluster::start(TOPIC, SEED, 1, 64, settings);
+    let cluster = ScriptedCluster::start(TOPIC, seed, 1, 64, settings);
     let (client, machine) = (cluster.client.clone(), Rc::clone(&cluster.machines[0]));
     cluster.complete(async move {
         create(&client, TOPIC, PRODUCERS * BATCHES, 1, &[]).await;

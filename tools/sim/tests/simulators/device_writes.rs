@@ -50,7 +50,9 @@ fn journal_writes_and_latency_are_level_from_2_to_64_shards() {
 #[allow(clippy::print_stdout, reason = "the docs quote this figure")]
 fn the_journals_of_64_shards_keep_a_fast_device_busy() {
     const DEVICE_RATE: u32 = 3_000_000_000;
-    let bandwidth = journal_bandwidth(DEVICE_RATE);
+    let mut bandwidths = [2, 4, 6].map(|seed| journal_bandwidth(seed, DEVICE_RATE));
+    bandwidths.sort_by(f64::total_cmp);
+    let [_, bandwidth, _] = bandwidths;
     println!("{:.0} MB/s", bandwidth / 1e6);
     // The logs' own writes share the device, and their number varies with the schedule.
     assert!(bandwidth >= 0.7 * f64::from(DEVICE_RATE), "{bandwidth}");
