@@ -64,8 +64,12 @@ fn list_offsets_works_in_every_version_on_every_shard() {
     ] {
         for version in 1..=10 {
             let responses = list(&mut kafka, version, timestamp, -1);
-            let unknown = ErrorCode::UnknownTopicOrPartition as i16;
-            assert_eq!(responses[2].error_code, unknown);
+            // As in Kafka, the timestamp is checked before the partition.
+            let unknown = match version < first_version {
+                true => ErrorCode::UnsupportedVersion,
+                false => ErrorCode::UnknownTopicOrPartition,
+            };
+            assert_eq!(responses[2].error_code, unknown as i16);
             for response in &responses[..2] {
                 if version < first_version {
                     let code = ErrorCode::UnsupportedVersion as i16;

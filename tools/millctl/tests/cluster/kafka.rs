@@ -521,6 +521,6 @@ fn check_features(cluster: &Cluster) {
     let unknown = Some(ErrorCode::InvalidUpdateVersion);
     assert_eq!(
         update(1, "metadata.version", 20),
-        (ErrorCode::None, unknown)
+        (ErrorCode::InvalidUpdateVersion, unknown)
     );
 }
