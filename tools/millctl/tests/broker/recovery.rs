@@ -239,6 +239,9 @@ fn swapped_folders_are_named_and_served_once_they_are_moved_back() {
     broker.stop();
     swap();
     broker.restart();
+    for topic in ["orders", "refunds"] {
+        assert!(!broker.run(&["consume", topic], b"").status.success());
+    }
     wait_for_health(
         &broker,
         &[
@@ -273,6 +276,8 @@ fn a_corrupt_last_write_is_reported_until_it_is_purged() {
     }
     fs::write(&segment, bytes).unwrap();
     broker.restart();
+    // The log is recovered on first use.
+    run(&broker, "produce orders", "c\n");
     wait_for_health(
         &broker,
         &["orders-0 from offset 0 on is corrupt and set aside"],
