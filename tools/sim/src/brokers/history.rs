@@ -373,7 +373,7 @@ impl History {
             | Load::Damage => HEAL_TIMEOUT,
             Load::Cluster => cluster::HEAL_TIMEOUT,
         };
-        let end = self.world.age() + heal;
+        let mut end = self.world.age() + heal;
         loop {
             nemesis.heal_due(&self.world);
             let unfinished = tasks.iter().filter(|outcome| !outcome.has_result()).count();
@@ -411,6 +411,7 @@ impl History {
         }
         self.check()?;
         if let Some(remote) = &self.remote {
+            end += nemesis.max_eviction_delay();
             self.wait_for_eviction(remote, &mut nemesis, end)?;
         }
         match self.load {

@@ -187,6 +187,14 @@ impl Nemesis {
         });
     }
 
+    /// Returns for how long the clock steps of this history may delay eviction.
+    pub(super) fn max_eviction_delay(&self) -> Duration {
+        match self.clock_steps {
+            Some(_) => ClockSteps::MAX_EVICTION_DELAY,
+            None => Duration::ZERO,
+        }
+    }
+
     /// Injects a random fault, and perhaps a step of the clocks.
     pub(super) fn inject_fault(&mut self, world: &World) {
         if let Some(steps) = &mut self.clock_steps

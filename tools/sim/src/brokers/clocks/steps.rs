@@ -4,6 +4,7 @@
 //! a broker that expires them, or aborts a young transaction, because of a step.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use millrace_runtime::simulated::World;
 
@@ -22,6 +23,10 @@ impl ClockSteps {
     pub(in crate::brokers) const SETTINGS: &str = "\
         log.message.timestamp.after.max.ms = \"9223372036854775807\"\n\
         clock.step.hold.ms = \"40s\"\n";
+
+    /// A broker honors a timestamp that is at most a minute ahead, so a clock with that error delays
+    /// the eviction of a segment for as long.
+    pub(in crate::brokers) const MAX_EVICTION_DELAY: Duration = Duration::from_secs(60);
 
     /// Returns the steps of every third history.
     pub(in crate::brokers) fn for_seed(seed: u64) -> Option<Self> {
