@@ -85,17 +85,17 @@ impl Partition {
                 }
                 // The common records are evicted. A reset to `to` would move the log start offset
                 // above them, so start as a new replica.
-                (Err(ChangeError::OutOfRange { .. }), Truncation::Truncate(to))
-                    if (self.log.log_start()..self.log.local_start()).contains(&to) =>
+                (Err(ChangeError::OutOfRange { offset, .. }), Truncation::Truncate(_))
+                    if (self.log.log_start()..self.log.local_start()).contains(&offset) =>
                 {
                     truncation = Truncation::Reset(Offset::ZERO);
                 }
                 // Retention has already removed everything that this log had in common with the
-                // leader's.
-                (Err(ChangeError::OutOfRange { start, .. }), Truncation::Truncate(to))
-                    if to < start =>
+                // leader's, or a full disk makes the log give up the segment that has its start.
+                (Err(ChangeError::OutOfRange { offset, start, .. }), Truncation::Truncate(to))
+                    if offset < start =>
                 {
-                    truncation = Truncation::Reset(to);
+                    truncation = Truncation::Reset(to.min(start));
                 }
                 // The leader sent an invalid offset. Ask it again after a pause.
                 (Err(ChangeError::OutOfRange { .. }), Truncation::Reset(to)) => {

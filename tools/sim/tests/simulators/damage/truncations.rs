@@ -124,10 +124,24 @@ fn the_uncommitted_records_of_a_crashed_leader_are_kept_without_a_warning() {
 
 #[test]
 fn a_follower_without_room_for_a_copy_keeps_its_segments() {
+    rejoin_without_room(0);
+}
+
+#[test]
+fn a_follower_without_room_rejoins_if_its_log_starts_within_the_segment() {
+    rejoin_without_room(5);
+}
+
+fn rejoin_without_room(log_start: u64) {
     let settings = [SETTINGS[0], ("unclean.leader.election.enable", "true")];
     let script = Script::start(1, &[2, 3], &settings);
     let log = script.metadata().log;
-    script.produce(0..10);
+    script.produce(0..5);
+    script.produce(5..10);
+    assert_eq!(
+        script.delete_records(2, log_start),
+        millrace_model::ErrorCode::None
+    );
     script.stop(3);
     for from in (10..100_010).step_by(4000) {
         script.produce(from..from + 4000);
@@ -144,6 +158,8 @@ fn a_follower_without_room_for_a_copy_keeps_its_segments() {
     disk.set_capacity(Some(disk.allocated() + size / 2));
     script.restart(2);
     until_all_in_sync(&script);
-    assert!(intact_offsets(&script.disk(2), log, ALL_LOGS).is_superset(&(0..100_010).collect()));
+    assert!(
+        intact_offsets(&script.disk(2), log, ALL_LOGS).is_superset(&(log_start..100_010).collect())
+    );
     assert!(!files_with(&script, 2, "committed").is_empty());
 }
