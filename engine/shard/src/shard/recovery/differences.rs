@@ -24,6 +24,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) enum Mismatch {
     #[error("broker {0} has other records at offset {1}")]
     Different(BrokerId, Offset),
+    #[error(
+        "the leader has other records at offset {1} than this replica and broker {0}; make one of those the leader, and verify again"
+    )]
+    LeaderDiffers(BrokerId, Offset),
     #[error("offset {1} cannot be compared with broker {0}")]
     Unavailable(BrokerId, Offset),
 }
@@ -44,13 +48,19 @@ pub(super) async fn compare(
     {
         let result = match partition.differs_from() {
             Some(from) => Err(Mismatch::Different(leader, from)),
-            None => compare_from(shard, partition, leader, next..end).await,
+            None => match compare_from(shard, partition, leader, next..end).await {
+                Err(Mismatch::Different(_, from)) => {
+                    Err(ask_other_followers(shard, partition, leader, from..end).await)
+                }
+                result => result,
+            },
         };
         // An in-sync set at its minimum size keeps a follower for this long.
         let timeout =
             TIMEOUT + unrepaired.map_or(Duration::ZERO, |_| shard.config().replica_lag_time_max.0);
         match result {
             Ok(reached) => (next, advanced_at, unrepaired) = (reached, now(), None),
+            Err(mismatch @ Mismatch::LeaderDiffers(..)) => return Err(mismatch),
             Err(mismatch) if elapsed(advanced_at) >= timeout => return Err(mismatch),
             Err(mismatch @ Mismatch::Different(_, from))
                 if unrepaired.is_none() && is_in_sync_with(shard, partition.id(), leader) =>
@@ -63,6 +73,28 @@ pub(super) async fn compare(
         }
     }
     unrepaired.map_or(Ok(has_differed), Err)
+}
+
+/// Finds out whose records differ. A follower gives up its own only if no other in-sync follower
+/// has them, because the leader may be the replica with the other history.
+async fn ask_other_followers(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+    leader: BrokerId,
+    offsets: Range<Offset>,
+) -> Mismatch {
+    let from = offsets.start;
+    let state = shard.metadata.partition(partition.id());
+    let mut followers = state.map(|it| it.in_sync.clone()).unwrap_or_default();
+    followers.retain(|it| ![leader, shard.broker()].contains(it));
+    for follower in followers {
+        match compare_from(shard, partition, follower, offsets.clone()).await {
+            Err(Mismatch::Different(_, at)) if at == from => {}
+            Ok(_) | Err(Mismatch::Different(..)) => return Mismatch::LeaderDiffers(follower, from),
+            Err(unavailable) => return unavailable,
+        }
+    }
+    Mismatch::Different(leader, from)
 }
 
 /// Returns the leader, if it is another broker and can be expected to respond.

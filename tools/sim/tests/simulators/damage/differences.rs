@@ -20,10 +20,15 @@ fn with_other_batch(mut disk: Snapshot, log: LogId, segment: usize) -> Snapshot 
 /// Returns a cluster in which broker 3 is in sync, but has another batch in `segment`.
 fn cluster_with_difference(topic: Topic, min_in_sync: &str, segment: usize) -> Cluster {
     let cluster = Cluster::start(1, topic, min_in_sync);
+    change_batch(&cluster, 3, segment);
+    cluster
+}
+
+fn change_batch(cluster: &Cluster, broker: u32, segment: usize) {
     let (script, log) = (&cluster.script, cluster.script.metadata().log);
-    script.stop(3);
-    let changed = with_other_batch(files::snapshot(&script.disk(3)), log, segment);
-    let (topic, disk) = (log.topic.to_string(), script.disk(3));
+    script.stop(broker);
+    let changed = with_other_batch(files::snapshot(&script.disk(broker)), log, segment);
+    let (topic, disk) = (log.topic.to_string(), script.disk(broker));
     assert!(files::apply(
         &disk,
         &topic,
@@ -31,9 +36,8 @@ fn cluster_with_difference(topic: Topic, min_in_sync: &str, segment: usize) -> C
         Damage::Older,
         &changed
     ));
-    script.restart(3);
+    script.restart(broker);
     script.until_in_sync(&REPLICAS);
-    cluster
 }
 
 fn has_set_aside(cluster: &Cluster, broker: u32) -> bool {
@@ -68,6 +72,17 @@ fn a_follower_sets_differing_records_aside_and_copies_the_leaders() {
         cluster.check();
         assert_eq!(findings(&cluster), [(0, 0); 3], "{topic:?} {min_in_sync}");
     }
+}
+
+#[test]
+fn followers_that_agree_keep_their_records_if_the_leader_differs() {
+    let cluster = cluster_with_difference(Topic::Plain, "2", 1);
+    change_batch(&cluster, 2, 1);
+    for follower in [2, 3] {
+        let found = cluster.script.verify(follower);
+        assert_eq!((found.repaired, found.damaged), (0, 1));
+    }
+    assert_eq!(REPLICAS.map(|it| has_set_aside(&cluster, it)), [false; 3]);
 }
 
 #[test]
