@@ -170,6 +170,16 @@ async fn a_request_waits_for_an_earlier_one_whose_packets_are_late() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_is_abandoned_before_its_turn_has_no_effect() {
+    let rig = rig();
+    let raw = connect(&rig).await;
+    let _silent = raw.open_with(&[]).await;
+    let mut abandoned = raw.open(StreamKind::Control, &create("t")).await;
+    abandoned.recv.stop(0_u32.into()).unwrap();
+    assert_eq!(outcome(raw.request(&create("t")).await, "t"), "done");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_stream_without_a_message_loses_its_place() {
     let rig = rig();
     let raw = connect(&rig).await;

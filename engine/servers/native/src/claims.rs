@@ -13,11 +13,12 @@ use millrace_wire::{ClusterAsk, GroupRequest, QueueRequest, Request, Transaction
 const MAX_NAMES: usize = 64;
 
 /// State that a request uses. Two requests conflict if two of their claims have the same subject and
-/// overlapping scopes, unless both read or both are pipelined.
+/// overlapping scopes, unless they have the same mode and that is not [`Mode::Write`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim {
     pub(super) subject: Subject,
     pub(super) scope: Scope,
+    pub(super) mode: Mode,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,9 +26,11 @@ pub(super) enum Subject {
     Topics,
     Groups,
     Transactions,
-    /// Brokers, voters and the placement of replicas.
+    /// The replicas of one partition.
+    Replicas,
+    /// Brokers and voters.
     Cluster,
-    /// Mirrors and restores. They can take minutes, so they delay only each other.
+    /// Mirrors and restores. They can take minutes, so they do not claim their topics.
     Copies,
 }
 
@@ -62,78 +65,88 @@ pub(super) enum Mode {
     Read,
     /// Reaches its coordinator in the order in which it was started.
     Pipelined,
+    /// Changes a part, which another claim of the request names.
+    Part,
     Write,
 }
 
 impl Mode {
     pub(super) fn conflicting(self) -> impl Iterator<Item = Self> {
-        let modes = [Self::Read, Self::Pipelined, Self::Write].into_iter();
+        let modes = [Self::Read, Self::Pipelined, Self::Part, Self::Write].into_iter();
         modes.filter(move |other| *other != self || self == Self::Write)
     }
 }
 
 impl Subject {
-    fn named(self, name: &str) -> Claim {
+    fn named(self, name: &(impl Hash + ?Sized), mode: Mode) -> Claim {
         let mut hasher = DefaultHasher::new();
         name.hash(&mut hasher);
         Claim {
             subject: self,
             scope: Scope::Named(hasher.finish()),
+            mode,
         }
     }
 
-    fn all(self) -> Claim {
+    fn all(self, mode: Mode) -> Claim {
         Claim {
             subject: self,
             scope: Scope::All,
+            mode,
         }
     }
 }
 
 /// Returns the claims of a client's request. Requests without claims wait for nothing.
-pub(super) fn of(shard: &Rc<Shard>, request: &Request) -> (Mode, Vec<Claim>) {
-    use Mode::{Read, Write};
-    use Subject::{Cluster, Copies, Groups, Topics, Transactions};
-    let topic = |id: TopicId| Topics.named(&shard.metadata().name(id));
+pub(super) fn of(shard: &Rc<Shard>, request: &Request) -> Vec<Claim> {
+    use Mode::{Part, Read, Write};
+    use Subject::{Cluster, Copies, Groups, Replicas, Topics, Transactions};
+    let topic = |id: TopicId, mode| Topics.named(&*shard.metadata().name(id), mode);
     match request {
         Request::Metadata {
             topics: Some(names),
-        } if names.len() <= MAX_NAMES => (Read, names.iter().map(|it| Topics.named(it)).collect()),
-        Request::Metadata { .. } | Request::MetadataAfter { .. } => (Read, vec![Topics.all()]),
+        } if names.len() <= MAX_NAMES => names.iter().map(|it| Topics.named(it, Read)).collect(),
+        Request::Metadata { .. } | Request::MetadataAfter { .. } => vec![Topics.all(Read)],
         Request::CreateTopic { name, .. }
         | Request::DeleteTopic { name }
-        | Request::AlterTopic { name, .. } => (Write, vec![Topics.named(name)]),
-        Request::DescribeTopic { name } => (Read, vec![Topics.named(name)]),
-        Request::DeleteRecords { log, .. } => (Write, vec![topic(log.topic)]),
+        | Request::AlterTopic { name, .. } => vec![Topics.named(name, Write)],
+        Request::DescribeTopic { name } => vec![Topics.named(name, Read)],
+        Request::DeleteRecords { log, .. } => {
+            vec![topic(log.topic, Part), Replicas.named(log, Write)]
+        }
         Request::ListOffset { log, .. } | Request::DescribePartition { log } => {
-            (Read, vec![topic(log.topic)])
+            vec![topic(log.topic, Read)]
         }
         Request::Group(request) => of_group(shard, request),
-        Request::Queue(request) => of_queue(request),
-        Request::Transaction(request) => of_transaction(request),
+        Request::Queue(request) => of_queue(request).into_iter().collect(),
+        Request::Transaction(request) => of_transaction(request).into_iter().collect(),
         Request::Cluster(request) => match request {
             ClusterAsk::Describe | ClusterAsk::Voters | ClusterAsk::Compare => {
-                (Read, vec![Cluster.all()])
+                vec![Cluster.all(Read)]
             }
             ClusterAsk::Reassign { log, .. } | ClusterAsk::MoveReplica { log, .. } => {
-                (Write, vec![Cluster.all(), topic(log.topic)])
+                vec![
+                    Cluster.all(Part),
+                    topic(log.topic, Part),
+                    Replicas.named(log, Write),
+                ]
             }
-            ClusterAsk::Pin { topic: id, .. } => (Write, vec![Cluster.all(), topic(*id)]),
+            ClusterAsk::Pin { topic: id, .. } => vec![Cluster.all(Part), topic(*id, Write)],
             ClusterAsk::Cordon { .. }
             | ClusterAsk::Unregister { .. }
             | ClusterAsk::ElectPreferred { .. }
             | ClusterAsk::AddVoter { .. }
-            | ClusterAsk::RemoveVoter { .. } => (Write, vec![Cluster.all()]),
+            | ClusterAsk::RemoveVoter { .. } => vec![Cluster.all(Write)],
         },
         Request::Access(_) if NativeApi::for_request(request) == NativeApi::DescribeAccess => {
-            (Read, vec![Cluster.all()])
+            vec![Cluster.all(Read)]
         }
-        // The ACLs decide the outcome of every other request.
+        // The ACLs decide the outcome of the other requests.
         Request::Access(_) => {
-            let subjects = [Topics, Groups, Transactions, Cluster];
-            (Write, subjects.map(Subject::all).into())
+            let subjects = [Topics, Groups, Transactions, Cluster, Copies];
+            subjects.map(|it| it.all(Write)).into()
         }
-        Request::Restore(_) | Request::Mirror(_) => (Write, vec![Copies.all()]),
+        Request::Restore(_) | Request::Mirror(_) => vec![Copies.all(Write)],
         Request::InitProducerId
         | Request::Metrics
         | Request::Observe { .. }
@@ -143,20 +156,23 @@ pub(super) fn of(shard: &Rc<Shard>, request: &Request) -> (Mode, Vec<Claim>) {
         | Request::Peer(_)
         | Request::Relay(_)
         | Request::DeadLetters(_)
-        | Request::AppendLetters(_) => (Read, Vec::new()),
+        | Request::AppendLetters(_) => Vec::new(),
     }
 }
 
-fn of_group(shard: &Rc<Shard>, request: &GroupRequest) -> (Mode, Vec<Claim>) {
+fn of_group(shard: &Rc<Shard>, request: &GroupRequest) -> Vec<Claim> {
     let group = match request {
         GroupRequest::List | GroupRequest::ListAfter { .. } => {
-            return (Mode::Read, vec![Subject::Groups.all()]);
+            return vec![Subject::Groups.all(Mode::Read)];
         }
         GroupRequest::CommitInTransaction(it) => {
-            let transaction = Subject::Transactions.named(&it.transactional_id);
-            let group = Subject::Groups.named(&it.commit.group);
-            return (Mode::Write, vec![group, transaction]);
+            return vec![
+                Subject::Groups.named(&it.commit.group, Mode::Part),
+                Subject::Transactions.named(&it.transactional_id, Mode::Write),
+            ];
         }
+        // Unless it joins or leaves, it only keeps a session alive, and a wait could end that.
+        GroupRequest::Heartbeat(heartbeat) if heartbeat.epoch > 0 => return Vec::new(),
         GroupRequest::Heartbeat(heartbeat) => &heartbeat.group,
         GroupRequest::Commit(commit) => &commit.group,
         GroupRequest::FetchOffsets { group, .. }
@@ -168,37 +184,36 @@ fn of_group(shard: &Rc<Shard>, request: &GroupRequest) -> (Mode, Vec<Claim>) {
         true => Mode::Pipelined,
         false => Mode::Write,
     };
-    (mode, vec![Subject::Groups.named(group)])
+    vec![Subject::Groups.named(group, mode)]
 }
 
-fn of_queue(request: &QueueRequest) -> (Mode, Vec<Claim>) {
-    let (mode, claim) = match request {
+fn of_queue(request: &QueueRequest) -> Option<Claim> {
+    Some(match request {
         // A member has one heartbeat in flight, which must not wait for a redrive.
-        QueueRequest::Heartbeat { .. } => return (Mode::Read, Vec::new()),
+        QueueRequest::Heartbeat { .. } => return None,
         QueueRequest::Describe { group }
         | QueueRequest::Configs { group }
-        | QueueRequest::DeadLetters { group, .. } => (Mode::Read, Subject::Groups.named(group)),
+        | QueueRequest::DeadLetters { group, .. } => Subject::Groups.named(group, Mode::Read),
         QueueRequest::Alter { group, .. }
         | QueueRequest::Reset { group, .. }
-        | QueueRequest::Redrive { group, .. } => (Mode::Write, Subject::Groups.named(group)),
+        | QueueRequest::Redrive { group, .. } => Subject::Groups.named(group, Mode::Write),
         QueueRequest::MaxDelay { topic } | QueueRequest::Delayed { topic } => {
-            (Mode::Read, Subject::Topics.named(topic))
+            Subject::Topics.named(topic, Mode::Read)
         }
-    };
-    (mode, vec![claim])
+    })
 }
 
-fn of_transaction(request: &TransactionRequest) -> (Mode, Vec<Claim>) {
+fn of_transaction(request: &TransactionRequest) -> Option<Claim> {
     let subject = Subject::Transactions;
     match request {
         TransactionRequest::Begin { id, .. } | TransactionRequest::End { id, .. } => {
-            (Mode::Write, vec![subject.named(id)])
+            Some(subject.named(id, Mode::Write))
         }
-        TransactionRequest::Describe { id } => (Mode::Read, vec![subject.named(id)]),
-        TransactionRequest::List { .. } => (Mode::Read, vec![subject.all()]),
+        TransactionRequest::Describe { id } => Some(subject.named(id, Mode::Read)),
+        TransactionRequest::List { .. } => Some(subject.all(Mode::Read)),
         TransactionRequest::Join { .. }
         | TransactionRequest::WriteMarkers(_)
         | TransactionRequest::LeaderEpoch { .. }
-        | TransactionRequest::LocalStart { .. } => (Mode::Read, Vec::new()),
+        | TransactionRequest::LocalStart { .. } => None,
     }
 }

@@ -168,9 +168,14 @@ async fn serve_stream(
         incoming.stop(rejection.code);
         return reject(&mut send, rejection).await;
     }
-    if let (Some(place), Opened::Control((request, _))) = (&mut place, &opened) {
-        let (mode, claims) = claims::of(&shard, request);
-        place.wait_for_turn(mode, claims).await;
+    if let (Some(waiting), Opened::Control((request, _))) = (&mut place, &opened)
+        && let Err(rejection) = waiting
+            .wait_for_turn(claims::of(&shard, request), &send)
+            .await
+    {
+        drop(place);
+        incoming.stop(rejection.code);
+        return reject(&mut send, rejection).await;
     }
     // Look up permissions only now: they may be revoked while the opening message is awaited.
     let state = CallerState::of(&shard, connection);

@@ -16,7 +16,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_runtime::Sleep;
+use millrace_model::ErrorCode;
+use millrace_net::transport::SendStream;
+use millrace_replication::Rejection;
+use millrace_runtime::sleep;
 use millrace_shard::notice::Notify;
 
 use crate::claims::{Claim, Mode, Scope, Subject};
@@ -24,6 +27,10 @@ use crate::claims::{Claim, Mode, Scope, Subject};
 /// The longest that a request waits for the opening messages of earlier streams. It allows for
 /// several retransmissions.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The longest that a request waits for its turn. With its own timeout, it then still ends before
+/// that of the client, and cannot take effect long after the client has reported a failure.
+const TURN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The position of a stream among those of its connection.
 type Position = u64;
@@ -48,7 +55,7 @@ impl RequestOrder {
             order: Rc::clone(self),
             position,
             claims: Vec::new(),
-            mode: Mode::Write,
+            has_started: false,
         }
     }
 
@@ -56,14 +63,15 @@ impl RequestOrder {
         self.opening.borrow().range(..before).next_back().copied()
     }
 
-    fn latest_conflict(&self, claim: Claim, mode: Mode, before: Position) -> Option<Position> {
+    fn latest_conflict(&self, claim: Claim, before: Position) -> Option<Position> {
         let claims = self.claims.borrow();
         let latest = |scope, mode| {
             let earlier = (claim.subject, scope, mode, 0)..(claim.subject, scope, mode, before);
             claims.range(earlier).next_back().map(|(.., at)| *at)
         };
         let scopes = claim.scope.overlapping().into_iter();
-        let conflicts = scopes.flat_map(|scope| mode.conflicting().map(move |it| (scope, it)));
+        let conflicts =
+            scopes.flat_map(|scope| claim.mode.conflicting().map(move |it| (scope, it)));
         conflicts.filter_map(|(scope, it)| latest(scope, it)).max()
     }
 
@@ -84,32 +92,44 @@ pub(super) struct Place {
     order: Rc<RequestOrder>,
     position: Position,
     claims: Vec<Claim>,
-    /// The mode in which the claims are registered.
-    mode: Mode,
+    has_started: bool,
 }
 
 impl Place {
     /// Waits until no earlier request conflicts with this one. A pipelined request must be passed
     /// to its coordinator before the task yields again.
-    pub(super) async fn wait_for_turn(&mut self, mode: Mode, claims: Vec<Claim>) {
+    ///
+    /// # Errors
+    /// The request must not be served, because the wait took too long or the client has given up.
+    pub(super) async fn wait_for_turn(
+        &mut self,
+        claims: Vec<Claim>,
+        send: &SendStream,
+    ) -> Result<(), Rejection> {
         self.claims = claims;
-        // Until it has started, a pipelined request must hold up the following ones.
-        self.register(match mode {
-            Mode::Pipelined => Mode::Write,
-            mode => mode,
-        });
+        self.register(false);
         if self.claims.is_empty() {
-            return;
+            return Ok(());
         }
-        self.wait_for_openings().await;
-        for claim in &self.claims {
-            while let Some(earlier) = self.order.latest_conflict(*claim, mode, self.position) {
-                self.order.wait_for(earlier).await;
+        let turn = async {
+            self.wait_for_openings().await;
+            for claim in &self.claims {
+                while let Some(earlier) = self.order.latest_conflict(*claim, self.position) {
+                    self.order.wait_for(earlier).await;
+                }
             }
+            Ok(())
+        };
+        let abandoned = async {
+            or(async { drop(send.stopped().await) }, sleep(TURN_TIMEOUT)).await;
+            let message = "the request was not started, because an earlier one on its connection has not completed";
+            Err(Rejection::new(ErrorCode::RequestTimedOut, message))
+        };
+        or(turn, abandoned).await?;
+        if self.claims.iter().any(|it| it.mode == Mode::Pipelined) {
+            self.register(true);
         }
-        if self.mode != mode {
-            self.register(mode);
-        }
+        Ok(())
     }
 
     async fn wait_for_openings(&self) {
@@ -123,7 +143,7 @@ impl Place {
             }
         };
         let timed_out = async {
-            Sleep::until(millrace_runtime::now() + OPENING_TIMEOUT).await;
+            sleep(OPENING_TIMEOUT).await;
             // These streams lose their place, so that they delay no further requests.
             while let Some(earlier) = order.latest_opening(self.position) {
                 order.opening.borrow_mut().remove(&earlier);
@@ -133,9 +153,9 @@ impl Place {
         or(opened, timed_out).await;
     }
 
-    fn register(&mut self, mode: Mode) {
+    fn register(&mut self, has_started: bool) {
         self.withdraw();
-        self.mode = mode;
+        self.has_started = has_started;
         self.order.claims.borrow_mut().extend(self.entries());
     }
 
@@ -149,9 +169,14 @@ impl Place {
     }
 
     fn entries(&self) -> impl Iterator<Item = (Subject, Scope, Mode, Position)> {
-        self.claims.iter().flat_map(|claim| {
+        self.claims.iter().flat_map(move |claim| {
+            // Until it has started, a pipelined request must hold up the following ones.
+            let mode = match claim.mode {
+                Mode::Pipelined if !self.has_started => Mode::Write,
+                mode => mode,
+            };
             let scopes = claim.scope.registered();
-            scopes.map(|scope| (claim.subject, scope, self.mode, self.position))
+            scopes.map(move |scope| (claim.subject, scope, mode, self.position))
         })
     }
 }

@@ -90,7 +90,8 @@ const MAX_UNWRITTEN: usize = 8 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time to finish started requests after the client stops sending. Most such clients are gone, and
-/// their group should not wait for them: enough for a write, too short for a rebalance.
+/// their group should not wait for them: enough for a write, too short for a rebalance. As in
+/// Kafka, the end of the stream is not seen while a request waits for its turn.
 const HALF_CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The state shared by the requests of a connection.
