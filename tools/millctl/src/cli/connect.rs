@@ -135,10 +135,17 @@ impl BrokerOptions {
         Ok(client)
     }
 
-    /// Makes one short attempt to connect to one address.
-    pub(super) async fn probe(&self, address: &str) -> Result<Client, Failure> {
-        let client = Client::connect_to(address, self.options(PROBE_TIMEOUT)?).await;
-        client.map_err(|error| failure(&error))
+    /// Makes one short attempt to connect to one address. Returns `None` if nothing responds.
+    pub(super) async fn probe(&self, address: &str) -> Option<Result<Client, ClientError>> {
+        match Client::connect_to(address, self.options(PROBE_TIMEOUT).ok()?).await {
+            Err(
+                ClientError::Connect { .. }
+                | ClientError::UnknownHost { .. }
+                | ClientError::Disconnected { .. }
+                | ClientError::TimedOut { .. },
+            ) => None,
+            result => Some(result),
+        }
     }
 
     fn options(&self, timeout: Duration) -> Result<ConnectOptions, Failure> {

@@ -46,10 +46,10 @@ pub(super) async fn run(
     // A failover is to be reported, not awaited.
     let client = &client.with_retry_timeout(Duration::ZERO);
     let metadata = copies::fetch_states(client).await;
-    let (cluster_snapshot, transactions, other_clusters) = tokio::join!(
+    let (cluster_snapshot, transactions, addresses) = tokio::join!(
         snapshot(client, &cluster),
         transactions(client, &cluster),
-        addresses::problems(options, &cluster, metadata.first()),
+        addresses::check(options, &cluster, metadata.first()),
     );
     let mut findings = cluster_snapshot.findings();
     findings.extend(transactions);
@@ -58,7 +58,7 @@ pub(super) async fn run(
         findings.split_at(findings.partition_point(|it| it.subject < Subject::Cluster));
     let problems = [
         texts(causes, &unhealthy),
-        other_clusters,
+        addresses.other_clusters,
         copies::problems(&metadata),
         texts(others, &unhealthy),
         partitions(&cluster.troubled, cluster.partitions),
@@ -70,7 +70,7 @@ pub(super) async fn run(
     let health = Health {
         healthy: problems.is_empty(),
         problems,
-        warnings: texts(&findings, &[Level::Warning]),
+        warnings: [addresses.unchecked, texts(&findings, &[Level::Warning])].concat(),
         notes,
         partitions: cluster.partitions.into(),
         metadata: copies::summaries(&metadata),
