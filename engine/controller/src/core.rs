@@ -18,6 +18,7 @@ use millrace_replication::quorum::{
     WriteId,
 };
 
+use super::rollback::PendingSkip;
 use super::snapshots::{self, Backlog};
 use super::state::balancing::Balancing;
 use super::state::condition::Monitor;
@@ -64,6 +65,7 @@ pub(super) struct Core {
     leases: Leases,
     voters: Voters,
     applied: Index,
+    pub(super) pending_skip: PendingSkip,
     pub(super) leader_state: Option<LeaderState>,
     pub(super) pending_changes: PendingChanges,
     pub(super) balancing: Balancing,
@@ -97,6 +99,7 @@ impl Core {
         now: Timestamp,
     ) -> Self {
         let applied = quorum.status().applied;
+        let pending_skip = PendingSkip::none_in(quorum.applied_term());
         let leases = Leases::new(identity.leases);
         let voters = Voters::new(identity.voter_settings);
         Self {
@@ -106,6 +109,7 @@ impl Core {
             leases,
             voters,
             applied,
+            pending_skip,
             leader_state: None,
             pending_changes: PendingChanges::default(),
             balancing: Balancing::default(),
@@ -410,6 +414,7 @@ impl Core {
 
     fn commit(&mut self, now: Timestamp, entry: &Entry, proposal: Option<ProposalId>) {
         self.applied = entry.index;
+        self.pending_skip.record_entry(entry.term);
         if let (Payload::Membership(_), Some(id)) = (&entry.payload, proposal) {
             self.complete_change(now, id, entry.index, Ok(CommandResult::Done));
         }
@@ -427,6 +432,7 @@ impl Core {
                     return;
                 }
             };
+            self.pending_skip.record_command(&command);
             self.pending_changes.deletions.record(&command);
             let outcome = self.cluster.apply(entry.index, &command);
             if command.assigned_founding_id().is_some() {
@@ -456,6 +462,7 @@ impl Core {
                 self.cluster = cluster;
                 self.commit_founding();
                 self.applied = snapshot.meta.index;
+                self.pending_skip = PendingSkip::none_in(snapshot.meta.term);
                 self.backlog = Backlog::default();
                 tracing::info!(index = %self.applied, "installed a metadata snapshot from the leader");
             }
@@ -464,6 +471,9 @@ impl Core {
     }
 
     fn begin_snapshot(&mut self) {
+        if self.is_skip_pending() {
+            return;
+        }
         if !snapshots::is_large(&self.cluster) {
             return self.take_snapshot();
         }
@@ -493,7 +503,7 @@ impl Core {
         self.restart_heartbeat(now);
     }
 
-    fn is_sole_voter(&self) -> bool {
+    pub(super) fn is_sole_voter(&self) -> bool {
         let voters = self.quorum.status().membership.voters;
         voters.iter().eq([&self.identity.broker])
     }

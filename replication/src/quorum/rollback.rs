@@ -96,6 +96,12 @@ impl Quorum {
         self.rollback.unconfirmed_term == Some(self.hard_state.term)
     }
 
+    /// Returns the term of the last applied entry.
+    #[must_use]
+    pub fn applied_term(&self) -> Term {
+        self.log.term_at(self.status().applied).unwrap_or_default()
+    }
+
     /// Returns whether the leader contradicts this node's committed entries, which means that a
     /// majority has forgotten them.
     #[must_use]
@@ -164,6 +170,14 @@ impl Quorum {
             true => Err(Violation::ConflictsWithCommitted(index)),
             false => Ok(()),
         }
+    }
+}
+
+impl Term {
+    /// Returns whether an unconfirmed term may lie after `earlier`, up to and including this one.
+    #[must_use]
+    pub const fn may_follow_skip(self, earlier: Self) -> bool {
+        self.0.saturating_sub(earlier.0) >= MIN_SKIPPED_TERMS
     }
 }
 
