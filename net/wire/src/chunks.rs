@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 /// A stream's unread chunks, in order. Ranges can be taken without copying.
 #[derive(Debug, Default)]
@@ -73,8 +73,38 @@ impl ChunkQueue {
         Some(chunks)
     }
 
-    fn skip(&mut self, len: usize) {
-        self.drain(len, drop);
+    /// Removes the first `len` bytes and returns them in one piece, which is a copy if they span
+    /// several chunks.
+    ///
+    /// # Panics
+    /// If there are too few.
+    #[must_use]
+    pub fn take_contiguous(&mut self, len: usize) -> Bytes {
+        if let Some(front) = self.chunks.front_mut().filter(|front| front.len() > len) {
+            self.len -= len;
+            return front.split_to(len);
+        }
+        if let Some(front) = self.chunks.pop_front_if(|front| front.len() == len) {
+            self.len -= len;
+            return front;
+        }
+        let mut bytes = Vec::with_capacity(len);
+        self.drain(len, |chunk| bytes.extend_from_slice(&chunk));
+        bytes.into()
+    }
+
+    /// Removes the first `len` bytes.
+    ///
+    /// # Panics
+    /// If there are too few.
+    pub fn skip(&mut self, mut len: usize) {
+        self.len -= len;
+        while let Some(chunk) = self.chunks.pop_front_if(|front| front.len() <= len) {
+            len -= chunk.len();
+        }
+        if len > 0 {
+            self.chunks[0].advance(len);
+        }
     }
 
     fn drain(&mut self, mut len: usize, mut visit: impl FnMut(Bytes)) {

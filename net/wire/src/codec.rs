@@ -1,6 +1,9 @@
 //! Message encoding and decoding. A received message is validated completely before it is decoded,
 //! so a receiver never sees a partial message.
 
+use std::alloc::Layout;
+use std::any::type_name;
+
 use bytes::{Bytes, BytesMut};
 use millrace_model::ErrorCode;
 use rkyv::api::high::{HighDeserializer, HighSerializer, HighValidator};
@@ -11,10 +14,10 @@ use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
-    ConsumeOpen, ConsumeOpened, InterBrokerRequest, MAX_MESSAGE_LEN, PREFACE_LEN, Preface,
-    PrefaceError, ProduceOpen, ProduceOpened, QueueCommand, QueueEvent, QueueOpen, QuorumOpen,
-    ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind,
-    TransactionalProduceOpen,
+    ChannelsOpened, ConsumeChannelsOpen, ConsumeOpen, ConsumeOpened, InterBrokerRequest,
+    MAX_MESSAGE_LEN, PREFACE_LEN, Preface, PrefaceError, ProduceChannelsOpen, ProduceOpen,
+    ProduceOpened, QueueCommand, QueueEvent, QueueOpen, QuorumOpen, ReplicaOpen, ReplicaOpened,
+    ReplicaRoute, Request, Response, StreamKind, TransactionalProduceOpen,
 };
 
 /// A message that follows a [`Preface`].
@@ -66,6 +69,25 @@ messages!(
     ReplicaRoute,
     TransactionalProduceOpen
 );
+
+/// Implements [`Message`] for types with a layout of their own.
+macro_rules! plain_messages {
+    ($($message:ty),*) => {$(
+        impl sealed::Sealed for $message {}
+        impl Message for $message {
+            fn to_archive(&self) -> Result<AlignedVec, EncodeError> {
+                let mut archive = AlignedVec::new();
+                archive.extend_from_slice(&self.to_bytes());
+                within_limit(archive)
+            }
+            fn from_archive(bytes: &[u8]) -> Result<Self, DecodeError> {
+                Self::from_bytes(bytes)
+            }
+        }
+    )*};
+}
+
+plain_messages!(ProduceChannelsOpen, ConsumeChannelsOpen, ChannelsOpened);
 
 impl sealed::Sealed for QuorumOpen {}
 impl Message for QuorumOpen {
@@ -174,6 +196,10 @@ where
     // The only way to fail is a message beyond the reach of a 32-bit relative pointer.
     let archive =
         rkyv::to_bytes::<rancor::Error>(message).map_err(|_| EncodeError { len: usize::MAX })?;
+    within_limit(archive)
+}
+
+fn within_limit(archive: AlignedVec) -> Result<AlignedVec, EncodeError> {
     if archive.len() > MAX_MESSAGE_LEN {
         return Err(EncodeError { len: archive.len() });
     }
@@ -183,12 +209,26 @@ where
 pub(crate) fn from_archive<M>(bytes: &[u8]) -> Result<M, DecodeError>
 where
     M: Archive,
-    M::Archived: for<'a> CheckBytes<HighValidator<'a, rancor::Error>>
-        + Deserialize<M, HighDeserializer<rancor::Error>>,
+    M::Archived: for<'a> CheckBytes<HighValidator<'a, rancor::BoxedError>>
+        + Deserialize<M, HighDeserializer<rancor::BoxedError>>,
 {
     // An archive is read in place and network chunks are unaligned, so copy first.
     let mut aligned = AlignedVec::<16>::with_capacity(bytes.len());
     aligned.extend_from_slice(bytes);
-    rkyv::from_bytes::<M, rancor::Error>(&aligned)
-        .map_err(|error| DecodeError::Archive(error.to_string()))
+    rkyv::from_bytes::<M, rancor::BoxedError>(&aligned).map_err(|error| {
+        let root = Layout::new::<M::Archived>();
+        explain(type_name::<M>(), root, bytes.len(), &error)
+    })
+}
+
+/// Describes what a message of `len` bytes should have looked like.
+fn explain(path: &str, root: Layout, len: usize, error: &rancor::BoxedError) -> DecodeError {
+    let name = path.rsplit("::").next().unwrap_or(path);
+    let (size, align) = (root.size(), root.align());
+    DecodeError::Archive(match len < size || !len.is_multiple_of(align) {
+        true => {
+            format!("{name} has {len} bytes, expected a multiple of {align} and at least {size}")
+        }
+        false => format!("expected the last {size} of its {len} bytes to be a {name}: {error}"),
+    })
 }

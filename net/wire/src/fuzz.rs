@@ -4,10 +4,11 @@
 use bytes::Bytes;
 
 use crate::{
-    ACK_LEN, AckReader, ChunkQueue, ConsumeOpen, ConsumeOpened, FollowerRecord, FrameReader,
-    InterBrokerRequest, LeaderRecord, Message, MessageReader, PREFACE_LEN, Preface, ProduceOpen,
-    ProduceOpened, QueueCommand, QueueEvent, QueueOpen, QuorumOpen, QuorumReader, Record,
-    RecordReader, ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind,
+    ACK_LEN, AckReader, ChannelRecord, ChannelsOpened, ChunkQueue, ConsumeChannelsOpen,
+    ConsumeOpen, ConsumeOpened, FollowerRecord, FrameReader, InterBrokerRequest, LeaderRecord,
+    Message, MessageReader, PREFACE_LEN, Preface, ProduceChannelsOpen, ProduceOpen, ProduceOpened,
+    QueueCommand, QueueEvent, QueueOpen, QuorumOpen, QuorumReader, Record, RecordReader,
+    ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind,
     TransactionalProduceOpen, decode, encode, put_quorum_message,
 };
 
@@ -34,6 +35,9 @@ pub fn messages(data: &[u8]) {
     message::<ReplicaOpened>(data);
     message::<TransactionalProduceOpen>(data);
     message::<QuorumOpen>(data);
+    message::<ProduceChannelsOpen>(data);
+    message::<ConsumeChannelsOpen>(data);
+    message::<ChannelsOpened>(data);
 }
 
 fn message<M: Message + PartialEq + std::fmt::Debug>(data: &[u8]) {
@@ -171,6 +175,53 @@ where
         }
     }
     assert_eq!(consumed + reader.pending_bytes(), data.len());
+}
+
+/// Reads arbitrary bytes as the records of a stream of channels, in chunks of any size.
+///
+/// # Panics
+/// If a record does not survive a round trip, or the result depends on the chunk size.
+pub fn channels(data: &[u8]) {
+    let Some((&first, data)) = data.split_first() else {
+        return;
+    };
+    let records = channel_records(data, usize::from(first % 64) + 1);
+    assert_eq!(records, channel_records(data, data.len().max(1)));
+    for (channel, record) in records.into_iter().flatten() {
+        let mut encoded = bytes::BytesMut::new();
+        record.put(channel, &mut encoded);
+        match (&channel_records(&encoded, 7)[..], &record) {
+            // Replacement characters lengthen a message, which is then truncated.
+            ([Ok((_, ChannelRecord::Closed(read)))], ChannelRecord::Closed(written)) => {
+                assert!(read.code == written.code && written.message.starts_with(&read.message));
+            }
+            (read, _) => assert_eq!(read, [Ok((channel, record))]),
+        }
+    }
+}
+
+fn channel_records(
+    data: &[u8],
+    chunk_len: usize,
+) -> Vec<Result<(crate::ChannelId, ChannelRecord), crate::DecodeError>> {
+    let (mut chunks, mut records, mut frames_len) = (ChunkQueue::default(), Vec::new(), 0);
+    for chunk in data.chunks(chunk_len) {
+        chunks.push(Bytes::copy_from_slice(chunk));
+        while chunks.len() >= frames_len {
+            let frames = chunks.take_contiguous(frames_len);
+            assert_eq!(frames.len(), std::mem::take(&mut frames_len));
+            let Some(record) = ChannelRecord::read(&mut chunks).transpose() else {
+                break;
+            };
+            records.push(record.clone());
+            match record {
+                Ok((_, ChannelRecord::Frames(len))) => frames_len = len as usize,
+                Ok(_) => {}
+                Err(_) => return records,
+            }
+        }
+    }
+    records
 }
 
 /// Reads arbitrary bytes as quorum messages, in chunks of any size, and parses them as a broker's

@@ -17,6 +17,8 @@
 //! | [`StreamKind::Queue`] | preface, [`QueueOpen`], then [`QueueCommand`]s | [`QueueEvent`]s with record batches |
 //! | [`StreamKind::ReplicaRoute`] | preface, [`ReplicaRoute`], then a `Replicate` stream | the same |
 //! | [`StreamKind::InterBroker`] | preface, [`InterBrokerRequest`], end | same as [`StreamKind::Control`] |
+//! | [`StreamKind::ProduceChannels`] | preface, [`ProduceChannelsOpen`], then [`ChannelRecord`]s with frames | preface, [`ChannelsOpened`], then [`ChannelRecord`]s |
+//! | [`StreamKind::ConsumeChannels`] | preface, [`ConsumeChannelsOpen`], then [`ChannelRecord`]s | preface, [`ChannelsOpened`], then [`ChannelRecord`]s with frames |
 //!
 //! `Replicate`, `ReplicaRoute`, `Quorum` and `InterBroker` streams are accepted only from brokers of the cluster,
 //! authenticated by certificate ([`PeerName`]).
@@ -31,6 +33,7 @@
 )]
 mod access;
 mod ack;
+mod channels;
 mod chunks;
 #[allow(
     missing_docs,
@@ -59,6 +62,7 @@ mod login;
 mod logs;
 mod message_reader;
 mod messages;
+mod outbox;
 mod peer;
 mod preface;
 #[allow(
@@ -81,6 +85,7 @@ mod transactions;
 
 pub use access::*;
 pub use ack::{AckBatch, AckReader};
+pub use channels::*;
 pub use chunks::ChunkQueue;
 pub use cluster::*;
 pub use codec::{DecodeError, EncodeError, Message, decode, encode};
@@ -92,6 +97,7 @@ pub use login::*;
 pub use logs::*;
 pub use message_reader::MessageReader;
 pub use messages::*;
+pub use outbox::Outbox;
 pub use peer::{PeerName, PeerNameError};
 pub use preface::{PREFACE_LEN, Preface, PrefaceError, StreamKind};
 pub use queues::*;

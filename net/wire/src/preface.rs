@@ -33,6 +33,10 @@ pub enum StreamKind {
     ReplicaRoute = 11,
     /// One request from another broker, one response.
     InterBroker = 12,
+    /// Frames for many partitions, answered by acknowledgements.
+    ProduceChannels = 13,
+    /// Frames of many partitions, pushed as they become readable.
+    ConsumeChannels = 14,
 }
 
 /// The header that opens each stream in each direction. The layout is little-endian:
@@ -110,6 +114,8 @@ impl Preface {
             10 => StreamKind::Queue,
             11 => StreamKind::ReplicaRoute,
             12 => StreamKind::InterBroker,
+            13 => StreamKind::ProduceChannels,
+            14 => StreamKind::ConsumeChannels,
             other => return Err(PrefaceError::Kind(other)),
         };
         if message_len as usize > crate::MAX_MESSAGE_LEN {

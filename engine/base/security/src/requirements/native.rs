@@ -117,9 +117,10 @@ impl NativeApi {
     pub const fn of_stream(kind: StreamKind) -> Option<Self> {
         match kind {
             StreamKind::Control => None,
-            StreamKind::Produce => Some(Self::Produce),
+            StreamKind::Produce | StreamKind::ProduceChannels => Some(Self::Produce),
             StreamKind::ProduceInTransaction => Some(Self::ProduceInTransaction),
             StreamKind::Consume
+            | StreamKind::ConsumeChannels
             | StreamKind::ConsumeReplica
             | StreamKind::ConsumeUncommitted
             | StreamKind::ConsumeReplicaUncommitted => Some(Self::Consume),
