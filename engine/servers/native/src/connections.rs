@@ -34,6 +34,8 @@ const MAX_OPENING: usize = 64;
 #[derive(Default)]
 pub struct NativeConnections {
     connections: RefCell<Vec<Weak<NativeConnection>>>,
+    /// The open channels of all their streams.
+    pub(super) channels: Cell<usize>,
 }
 
 /// The state of one connection.

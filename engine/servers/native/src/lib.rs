@@ -8,6 +8,7 @@
 
 mod access;
 mod callers;
+mod channels;
 mod claims;
 mod cluster;
 mod connections;
@@ -46,8 +47,9 @@ use millrace_security::requirements::NativeApi;
 use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::shard::Shard;
 use millrace_wire::{
-    ChunkQueue, ConsumeOpen, DecodeError, InterBrokerRequest, ProduceOpen, QueueOpen, QuorumOpen,
-    ReplicaOpen, ReplicaRoute, Request, StreamKind, TransactionalProduceOpen,
+    ChunkQueue, ConsumeChannelsOpen, ConsumeOpen, DecodeError, InterBrokerRequest,
+    ProduceChannelsOpen, ProduceOpen, QueueOpen, QuorumOpen, ReplicaOpen, ReplicaRoute, Request,
+    StreamKind, TransactionalProduceOpen,
 };
 
 use callers::{CallerState, StreamPermission};
@@ -187,6 +189,20 @@ async fn serve_stream(
         incoming.stop(rejection.code);
         return reject(&mut send, rejection).await;
     }
+    if is_unauthenticated
+        && matches!(
+            opened,
+            Opened::ProduceChannels(_) | Opened::ConsumeChannels(_)
+        )
+    {
+        // Such a stream names no topic yet, and would stay open.
+        let rejection = Rejection::new(
+            ErrorCode::TopicAuthorizationFailed,
+            "the client has not logged in",
+        );
+        incoming.stop(rejection.code);
+        return reject(&mut send, rejection).await;
+    }
     if let Some(permission) = opened.required_permission()
         && let Err(rejection) = permission.check(&shard, &caller)
     {
@@ -224,6 +240,16 @@ async fn serve_stream(
             let quota = QuotaMeter::of(&shard, connection, &caller, Direction::Out);
             let serving = consume::serve(shard, caller, quota, open, kind, incoming, send);
             named(activity, Box::pin(serving)).await;
+        }
+        Opened::ProduceChannels(open) => {
+            let quota = QuotaMeter::of(&shard, connection, &caller, Direction::In);
+            let serving = produce::channels::serve(shard, connection, quota, open, incoming, send);
+            named(Work::Produce, Box::pin(serving)).await;
+        }
+        Opened::ConsumeChannels(open) => {
+            let quota = QuotaMeter::of(&shard, connection, &caller, Direction::Out);
+            let serving = consume::channels::serve(shard, connection, quota, open, incoming, send);
+            named(Work::Consume, Box::pin(serving)).await;
         }
         Opened::Queue((open, buffered)) => {
             let serving = share_session::serve(shard, connection, open, incoming, send, buffered);
@@ -290,6 +316,8 @@ async fn open(incoming: &mut Incoming, is_unauthenticated: bool) -> Result<Opene
         | StreamKind::ConsumeReplicaUncommitted => {
             Opened::Consume(opening.message(incoming).await?, preface.kind)
         }
+        StreamKind::ProduceChannels => Opened::ProduceChannels(opening.message(incoming).await?),
+        StreamKind::ConsumeChannels => Opened::ConsumeChannels(opening.message(incoming).await?),
         StreamKind::Queue => Opened::Queue(opening.message(incoming).await?),
         StreamKind::Quorum => Opened::Quorum(opening.message(incoming).await?),
         StreamKind::ReplicaRoute => Opened::ReplicaRoute(opening.message(incoming).await?),
@@ -303,6 +331,8 @@ enum Opened {
     InterBroker((InterBrokerRequest, ChunkQueue)),
     Produce((produce::StreamRequest, ChunkQueue)),
     Consume((ConsumeOpen, ChunkQueue), StreamKind),
+    ProduceChannels((ProduceChannelsOpen, ChunkQueue)),
+    ConsumeChannels((ConsumeChannelsOpen, ChunkQueue)),
     Queue((QueueOpen, ChunkQueue)),
     Quorum((QuorumOpen, ChunkQueue)),
     ReplicaRoute((ReplicaRoute, ChunkQueue)),
@@ -317,6 +347,8 @@ impl Opened {
             Self::Consume((open, _), _) => Some(consume::required_permission(open)),
             Self::Control(_)
             | Self::InterBroker(_)
+            | Self::ProduceChannels(_)
+            | Self::ConsumeChannels(_)
             | Self::Queue(_)
             | Self::Quorum(_)
             | Self::ReplicaRoute(_)
@@ -347,7 +379,11 @@ impl Opened {
                 }
                 _ => true,
             },
-            Self::Produce(_) | Self::Consume(..) | Self::Queue(_) => true,
+            Self::Produce(_)
+            | Self::Consume(..)
+            | Self::ProduceChannels(_)
+            | Self::ConsumeChannels(_)
+            | Self::Queue(_) => true,
             Self::InterBroker(_) | Self::Quorum(_) | Self::ReplicaRoute(_) | Self::Replicate(_) => {
                 false
             }

@@ -69,6 +69,10 @@ pub fn stamp_of(batch: &[u8]) -> Option<ProducerStamp> {
 
 /// Returns the producer stamp of a frame that may span several chunks.
 pub fn stamp_of_frame(chunks: &[Bytes]) -> Option<ProducerStamp> {
+    let head = FRAME_HEADER_LEN..FRAME_HEADER_LEN + BATCH_HEAD_LEN;
+    if let Some(head) = chunks.first()?.get(head) {
+        return stamp_of(head);
+    }
     let bytes = chunks.iter().flatten().skip(FRAME_HEADER_LEN);
     let header: Vec<u8> = bytes.take(BATCH_HEAD_LEN).copied().collect();
     stamp_of(&header)

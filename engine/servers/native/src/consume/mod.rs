@@ -1,4 +1,5 @@
-//! A consume stream: frames are pushed as they become readable.
+//! A consume stream for one partition: frames are pushed as they become readable. [`channels`]
+//! carries many partitions on one stream.
 //!
 //! The only queue for a consumer is quinn's send window: the next frames are read from the log once
 //! the stream has accepted the previous ones. A consumer that never reads costs one task and one
@@ -8,6 +9,8 @@
 //! At the tail, frames are slices of the pages just written. A lagging consumer reads from the
 //! device, on the shard's catch-up queue. Under a memory limit, [`Delivery`] bounds the frames that
 //! all streams hold together.
+
+pub(super) mod channels;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -251,8 +254,13 @@ pub(super) trait FrameSink {
     /// Waits until the client may receive more.
     async fn ready(&mut self) -> Result<(), AbortReason>;
 
-    /// Reads the next frames and sends them, waiting while the sink is full.
-    async fn send_next(&mut self, cursor: &mut Cursor<'_>) -> Result<(), AbortReason>;
+    /// Reads the next frames and sends them, waiting while the sink is full. `is_at_tail` is set if
+    /// the cursor has waited for them.
+    async fn send_next(
+        &mut self,
+        cursor: &mut Cursor<'_>,
+        is_at_tail: bool,
+    ) -> Result<(), AbortReason>;
 
     /// Resolves when the receiver is gone.
     async fn closed(&mut self);
@@ -281,7 +289,7 @@ pub(super) async fn push(
             };
             let waited_since = or(readable, closed).await?;
             sink.ready().await?;
-            sink.send_next(&mut cursor).await?;
+            sink.send_next(&mut cursor, waited_since.is_some()).await?;
             if let Some(since) = waited_since {
                 fetch::record_delivery(shard, partition, since);
             }
@@ -328,7 +336,7 @@ impl FrameSink for QuicSink<'_> {
         or(within_quota, disconnected).await
     }
 
-    async fn send_next(&mut self, cursor: &mut Cursor<'_>) -> Result<(), AbortReason> {
+    async fn send_next(&mut self, cursor: &mut Cursor<'_>, _: bool) -> Result<(), AbortReason> {
         if let Some(delivery) = &mut self.delivery {
             return delivery.send_next(cursor, self.send, self.quota).await;
         }

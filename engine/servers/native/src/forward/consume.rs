@@ -160,7 +160,7 @@ impl FrameSink for LinkSink {
         Ok(())
     }
 
-    async fn send_next(&mut self, cursor: &mut Cursor<'_>) -> Result<(), AbortReason> {
+    async fn send_next(&mut self, cursor: &mut Cursor<'_>, _: bool) -> Result<(), AbortReason> {
         let budget = self.shard.responses();
         let memory = match self.shard.config().budgets.buffers {
             Some(_) => budget

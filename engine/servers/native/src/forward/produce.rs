@@ -16,17 +16,14 @@ use millrace_operations::coordinator::transactions::InTransaction;
 use millrace_replication::Rejection;
 use millrace_replication::partition::Acks;
 use millrace_shard::budget::Permit;
-use millrace_shard::lane::{Lane, LaneSlot, Outcome};
+use millrace_shard::lane::{Lane, LaneSlot, Outcome, Settle};
 use millrace_shard::notice::{Notify, Signal};
-use millrace_shard::partition::{Partition, ProducedBatch, ValidationSampler, split_check_result};
+use millrace_shard::partition::{Partition, ValidationSampler};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::{Duplex, Port};
 use millrace_shard::trace::Reception;
 
-use crate::produce::{
-    MAX_UNACKNOWLEDGED_FRAMES, ReceivedFrame, admit_to_transaction, append, batch_input,
-    reject_frame,
-};
+use crate::produce::{AckLane, Appender, MAX_UNACKNOWLEDGED_FRAMES, ReceivedFrame};
 
 /// A stream pauses while this many of its bytes wait for the owner, so that a slow partition does
 /// not take the memory of the receiving shard.
@@ -39,12 +36,14 @@ pub(crate) struct ProduceLink(Rc<LinkState>);
 struct LinkState {
     owner: Duplex<ForwardedFrame, Report>,
     /// Frames that await their outcome, in order, each with its memory permit.
-    frames: RefCell<VecDeque<(Rc<Lane>, LaneSlot, Permit)>>,
+    frames: RefCell<VecDeque<AwaitedOutcome>>,
     /// Bytes that the owner has not reported as taken.
     in_transit: Cell<usize>,
     window_opened: Notify,
     owner_ended: Signal<ErrorCode>,
 }
+
+type AwaitedOutcome = (Rc<dyn Settle>, LaneSlot, Option<Permit>);
 
 type OwnerEnd = Duplex<Report, ForwardedFrame>;
 
@@ -82,7 +81,13 @@ impl ProduceLink {
                 Err(rejection) => return reply.send(shard.exchange(), Err(rejection)),
             };
             reply.send(shard.exchange(), Ok(()));
-            serve_on_owner(&shard, &partition, acks, transaction.as_ref(), &link).await;
+            let appender = Appender {
+                shard,
+                acks,
+                transaction,
+                sampler: ValidationSampler::default(),
+            };
+            serve_on_owner(&appender, &partition, &link).await;
         };
         let owner = Duplex::connect(shard, shard.owner(log), serve);
         opened.receive().await?;
@@ -99,12 +104,12 @@ impl ProduceLink {
 
     /// Sends a frame to the owner, and waits until another may follow. Its outcome will settle a
     /// slot in `lane`.
-    pub(crate) async fn send(&self, frame: ReceivedFrame, lane: &Rc<Lane>) {
-        let (state, slot) = (&self.0, lane.reserve());
+    pub(crate) async fn send(&self, frame: ReceivedFrame, lane: &Rc<impl AckLane>) {
+        let (state, slot) = (&self.0, lane.lane().reserve());
         if let Some(code) = state.owner_ended.raised() {
             return lane.settle(slot, Outcome::rejected(code, Default::default()));
         }
-        let waiting = (Rc::clone(lane), slot, frame.memory);
+        let waiting = (Rc::clone(lane) as _, slot, frame.memory);
         state.frames.borrow_mut().push_back(waiting);
         let forwarded = ForwardedFrame {
             chunks: frame.chunks,
@@ -177,19 +182,13 @@ async fn partition_on_owner(shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partitio
 }
 
 /// Runs the owner's half of the stream.
-async fn serve_on_owner(
-    shard: &Rc<Shard>,
-    partition: &Rc<Partition>,
-    acks: Acks,
-    transaction: Option<&InTransaction>,
-    link: &OwnerEnd,
-) {
+async fn serve_on_owner(appender: &Appender, partition: &Rc<Partition>, link: &OwnerEnd) {
     let lane = Rc::new(Lane::new(MAX_UNACKNOWLEDGED_FRAMES));
     let append = async {
         let ended = async {
             partition.closed().await;
         };
-        let appending = append_all(shard, partition, acks, transaction, &lane, link);
+        let appending = append_all(appender, partition, &lane, link);
         or(appending, ended).await;
         // Frames that are still queued are dropped; the sender notices when the reports end.
         lane.close();
@@ -198,51 +197,26 @@ async fn serve_on_owner(
 }
 
 async fn append_all(
-    shard: &Rc<Shard>,
+    appender: &Appender,
     partition: &Rc<Partition>,
-    acks: Acks,
-    transaction: Option<&InTransaction>,
     lane: &Rc<Lane>,
     link: &OwnerEnd,
 ) {
-    let sampler = ValidationSampler::default();
     let (mut time_slice, mut dequeued) = (TimeSlice::default(), 0);
     while let Some(frame) = time_slice.wait_for(link.receive()).await {
-        let len = frame.len();
-        dequeued += len;
+        dequeued += frame.len();
         if dequeued >= WINDOW / 2 {
             link.send(Report::Dequeued(std::mem::take(&mut dequeued)));
         }
         time_slice.proceed().await;
-        let mut chunks = frame.chunks;
         lane.room().await;
-        partition.room(len).await;
-        let checking = partition.check_frame(&mut chunks, &sampler, shard.budget());
-        let (growth, keys) = split_check_result(checking.await);
-        let admitted = admit_to_transaction(shard, partition, &chunks, transaction).await;
-        // Reserved after the last wait, so that the end of the partition leaves no slot unsettled.
-        let slot = lane.reserve();
-        let admission = match admitted {
-            Ok(admission) => admission,
-            Err(code) => {
-                reject_frame(partition, code, lane, slot);
-                continue;
-            }
-        };
-        let produced = ProducedBatch {
-            sent: batch_input(&chunks, keys, admission),
-            growth,
-            // The receiving shard holds the memory until the outcome is known. Acquiring it again
-            // here could deadlock two shards that forward to each other.
+        let frame = ReceivedFrame {
+            chunks: frame.chunks,
             memory: None,
             reception: frame.reception,
             received_at: frame.received_at,
-            dequeued_at: millrace_runtime::now(),
-            completion: Rc::clone(lane) as _,
-            slot,
-            acks,
         };
-        append(partition, produced, lane);
+        appender.append(partition, frame, lane).await;
     }
 }
 
