@@ -8,14 +8,15 @@ use millrace_model::{
     BrokerId, ErrorCode, LeaderEpoch, LogId, Offset, ProducerEpoch, ProducerId, ShardId, Timestamp,
 };
 use millrace_wire::{
-    Acks, ConsumeOpened, LogRequest, LogResponse, Metadata, OffsetSpec, PartitionState,
-    ProduceOpened, Request, Response, ScrubProgress, Topic,
+    Acks, ConsumeOpen, ConsumeOpened, LogRequest, LogResponse, Metadata, OffsetSpec,
+    PartitionState, ProduceOpened, Request, Response, ScrubProgress, Topic,
 };
 
 use crate::bootstrap::Bootstrap;
 use crate::directory::ShardAddress;
 use crate::link::{Link, Shared};
 use crate::links::Links;
+use crate::producer::CustomPartitioner;
 use crate::retry::RetryOn;
 use crate::{
     AckReceiver, ClientError, ConnectOptions, Consumer, ConsumerOptions, FrameReceiver,
@@ -46,6 +47,7 @@ pub struct Client {
     links: Arc<Links>,
     isolation_level: IsolationLevel,
     retry_timeout: Duration,
+    pub(crate) partitioner: Option<CustomPartitioner>,
 }
 
 /// Maximum time that [`Client::close`] waits for connections to close. The close frame is sent in
@@ -178,6 +180,7 @@ impl Client {
             retry_timeout: links.shared().options.request_timeout,
             links: Arc::new(links),
             isolation_level: IsolationLevel::default(),
+            partitioner: None,
         })
     }
 
@@ -397,8 +400,9 @@ impl Client {
         from: OffsetSpec,
     ) -> Result<(FrameReceiver, ConsumeOpened), ClientError> {
         let level = self.isolation_level;
-        let open =
-            |link: Arc<Link>| async move { streams::open_consume(&link, log, from, level).await };
+        let open = |link: Arc<Link>| async move {
+            streams::open_consume(&link, ConsumeOpen { log, from }, false, level).await
+        };
         self.at_leader(log, open).await
     }
 
@@ -478,6 +482,15 @@ impl Client {
         self.links.of(log)
     }
 
+    /// Returns whether `link` leads to the shard that serves this partition.
+    pub(crate) fn leads_to(&self, link: &Arc<Link>, log: LogId) -> bool {
+        Arc::ptr_eq(&self.link(log), link)
+    }
+
+    pub(crate) fn all_links(&self) -> Vec<Arc<Link>> {
+        self.links.all()
+    }
+
     /// Returns the link to this broker's shard for a partition, even if the leader has changed.
     pub(crate) fn link_at(&self, broker: BrokerId, log: LogId) -> Arc<Link> {
         let address = self.shared().metadata_cache().address_at(broker, log);
@@ -542,13 +555,8 @@ impl Client {
         self.shared().metadata_cache().has_other_brokers()
     }
 
-    /// Polls the metadata and resolves when `link` no longer leads to the partition's leader. Never
+    /// Repeats `lookup`, and resolves when `link` no longer leads to the partition's leader. Never
     /// resolves for a single broker.
-    pub(crate) async fn leader_changed(&self, log: LogId, link: &Arc<Link>) {
-        self.poll_leader(log, link, || self.check_leader(log)).await;
-    }
-
-    /// As [`Self::leader_changed`], with the given lookup.
     pub(crate) async fn poll_leader<F: Future>(
         &self,
         log: LogId,
@@ -561,7 +569,7 @@ impl Client {
         loop {
             self.shared().runtime.sleep(LEADER_CHECK_INTERVAL).await;
             lookup().await;
-            if !Arc::ptr_eq(&self.link(log), link) {
+            if !self.leads_to(link, log) {
                 return;
             }
         }

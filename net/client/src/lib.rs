@@ -53,6 +53,7 @@ compile_error!("millrace-client needs a runtime: enable the feature `tokio` or `
 
 mod access;
 mod bootstrap;
+mod channels;
 mod client;
 mod cluster;
 mod consumer;
@@ -76,6 +77,7 @@ mod reason;
 mod retry;
 mod runtime;
 mod socket;
+mod statistics;
 mod streams;
 mod tls;
 mod topic_watch;
@@ -101,10 +103,11 @@ pub use link::bare_connection;
 pub use options::{ConnectOptions, RuntimeKind, Trust};
 pub use own_broker::process_of as own_broker_process;
 pub use producer::{
-    Delivery, Partitioner, Producer, ProducerOptions, ProducerRecord, RecordMetadata, Troubles,
-    murmur2,
+    Delivery, MultiTopicProducer, Partitioner, Producer, ProducerOptions, ProducerRecord,
+    RecordMetadata, Troubles, murmur2,
 };
 pub use queue::{Acknowledgement, QueueConsumer, QueueOptions, QueueRecord};
+pub use statistics::{ConnectionStatistics, ConsumeCounts, ProduceCounts, Statistics};
 pub use streams::{AckReceiver, FrameReceiver, FrameSender, ReceivedFrame};
 pub use tls::certificate_fingerprint;
 pub use transactions::{

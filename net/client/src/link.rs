@@ -18,6 +18,7 @@ use crate::login::{self, KeyCache};
 use crate::producer::Outstanding;
 use crate::runtime::{Either, Runtime, race};
 use crate::socket::UnreachableSender;
+use crate::statistics::Counters;
 use crate::tls::CertificateCheck;
 use crate::topic_watch::TopicWatches;
 use crate::watch::{Probe, Watch};
@@ -34,6 +35,7 @@ pub(crate) struct Shared {
     /// The bootstrap brokers; empty if the client was given a socket address.
     pub(crate) bootstrap: Vec<Bootstrap>,
     pub(crate) outstanding: Outstanding,
+    pub(crate) counters: Counters,
     pub(crate) login_keys: KeyCache,
     pub(crate) leader_lookups: LeaderLookups,
     pub(crate) topic_watches: TopicWatches,
@@ -49,6 +51,7 @@ impl Shared {
             runtime,
             bootstrap,
             outstanding: Outstanding::default(),
+            counters: Counters::default(),
             login_keys: KeyCache::default(),
             leader_lookups: LeaderLookups::default(),
             topic_watches: TopicWatches::default(),
@@ -220,6 +223,12 @@ impl Link {
                 Err(error)
             }
         }
+    }
+
+    /// Returns the connection, unless it has ended or is being opened.
+    pub(crate) fn open_connection(&self) -> Option<quinn::Connection> {
+        let connection = self.state.try_lock().ok()?.connection.clone();
+        connection.filter(|it| it.close_reason().is_none())
     }
 
     /// Closes the connection and prevents reconnecting.

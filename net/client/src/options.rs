@@ -24,8 +24,8 @@ const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Default time after which a broker that does not respond to keep-alives is considered gone.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Default receive window per stream. 2 MiB allows 2 GB/s at a round trip of one millisecond. A
-/// stalled consumer holds this much per partition.
+/// Default receive window per stream. 2 MiB allows 2 GB/s at a round trip of one millisecond.
+/// It is also the credit of each partition of a consumer.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
 /// Options for connecting to a broker.
@@ -53,8 +53,7 @@ pub struct ConnectOptions {
     pub reconnect_backoff: Duration,
     /// Maximum delay between connection attempts.
     pub reconnect_backoff_max: Duration,
-    /// Bytes that the broker may send ahead on one stream. A stalled consumer holds this much per
-    /// partition.
+    /// Bytes that the broker may send ahead on one stream, and for one partition of a consumer.
     pub stream_window_bytes: u32,
 }
 

@@ -98,10 +98,14 @@ impl Retries<'_> {
 
 impl Client {
     pub(crate) fn retries(&self, retry_on: RetryOn) -> Retries<'_> {
+        self.retries_since(retry_on, self.shared().runtime.now())
+    }
+
+    pub(crate) fn retries_since(&self, retry_on: RetryOn, started_at: Instant) -> Retries<'_> {
         Retries {
             client: self,
             retry_on,
-            started_at: self.shared().runtime.now(),
+            started_at,
         }
     }
 

@@ -96,6 +96,41 @@ impl Future for Sleep {
     }
 }
 
+/// A timer for a task whose next deadline changes often. It is set again only for an earlier time, so
+/// it may wake the task too early.
+#[derive(Debug)]
+pub(crate) struct Alarm {
+    runtime: Runtime,
+    timer: Option<Sleep>,
+    at: Option<Instant>,
+}
+
+impl Alarm {
+    pub(crate) fn new(runtime: &Runtime) -> Self {
+        Self {
+            runtime: runtime.clone(),
+            timer: None,
+            at: None,
+        }
+    }
+
+    /// Wakes the task by `deadline`. Returns true instead if that has passed.
+    pub(crate) fn poll_until(&mut self, deadline: Option<Instant>, cx: &mut Context<'_>) -> bool {
+        let Some(deadline) = deadline else {
+            return false;
+        };
+        let timer = self
+            .timer
+            .get_or_insert_with(|| self.runtime.sleep_until(deadline));
+        if self.at.is_some_and(|at| at <= deadline) && timer.0.as_mut().poll(cx).is_pending() {
+            return false;
+        }
+        timer.0.as_mut().reset(deadline);
+        self.at = Some(deadline);
+        timer.0.as_mut().poll(cx).is_ready()
+    }
+}
+
 /// The output of whichever of two futures completed first.
 pub(crate) enum Either<A, B> {
     Left(A),

@@ -1,14 +1,14 @@
-//! Raw produce and consume streams for one partition. The producer and consumer are built on them,
-//! and load generators use them directly.
+//! Raw produce and consume streams for one partition. Load generators use them directly, and
+//! the producer and consumer with brokers of a release that has no channels.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use millrace_model::{ErrorCode, FrameHeader, LogId, MAX_FRAME_LEN, Offset};
+use millrace_model::{ErrorCode, FrameHeader, LogId, MAX_FRAME_LEN};
 use millrace_wire::{
     Ack, AckReader, Acks, ChunkQueue, ConsumeOpen, ConsumeOpened, FrameReader, Message,
-    MessageReader, OffsetSpec, ProduceOpen, ProduceOpened, Response, StreamKind,
-    TransactionalProduceOpen, reset_error,
+    MessageReader, ProduceOpen, ProduceOpened, Response, StreamKind, TransactionalProduceOpen,
+    reset_error,
 };
 use quinn::{Connection, ConnectionError, ReadError, RecvStream, SendStream, VarInt, WriteError};
 
@@ -43,7 +43,7 @@ impl FrameSender {
     }
 
     /// Sends a prefix of `bytes` and removes it. Sends nothing if cancelled.
-    pub(crate) async fn send_some(&mut self, bytes: &mut Bytes) -> Result<(), ClientError> {
+    async fn send_some(&mut self, bytes: &mut Bytes) -> Result<(), ClientError> {
         let sent = self.send.write_chunks(std::slice::from_mut(bytes)).await;
         sent.map(drop)
             .map_err(|error| write_error(&self.remote, &error))
@@ -130,7 +130,6 @@ pub struct FrameReceiver {
     reader: FrameReader,
     /// Keeps the stream open on the broker's side until dropped.
     _send: SendStream,
-    connection: Connection,
 }
 
 impl FrameReceiver {
@@ -180,11 +179,6 @@ impl FrameReceiver {
         self.remote.disconnected("the broker ended the stream")
     }
 
-    /// Returns the number of datagrams received on the whole connection, as a liveness signal.
-    pub(crate) fn datagrams(&self) -> u64 {
-        self.connection.stats().udp_rx.datagrams
-    }
-
     async fn read(&mut self) -> Result<Read, ClientError> {
         read(&self.remote, &mut self.recv, |chunk| {
             self.reader.push(chunk)
@@ -228,42 +222,20 @@ pub(crate) async fn open_produce(
     ))
 }
 
-/// Opens a consume stream over the link.
+/// Opens a consume stream over the link. A replica that is not the leader needs an exact offset.
 pub(crate) async fn open_consume(
     link: &Link,
-    log: LogId,
-    from: OffsetSpec,
-    level: IsolationLevel,
-) -> Result<(FrameReceiver, ConsumeOpened), ClientError> {
-    let kind = match level {
-        IsolationLevel::ReadCommitted => StreamKind::Consume,
-        IsolationLevel::ReadUncommitted => StreamKind::ConsumeUncommitted,
-    };
-    open_frames(link, kind, ConsumeOpen { log, from }).await
-}
-
-/// Opens a consume stream at an offset, on a replica that need not be the leader.
-pub(crate) async fn open_consume_replica(
-    link: &Link,
-    log: LogId,
-    offset: Offset,
-    level: IsolationLevel,
-) -> Result<(FrameReceiver, ConsumeOpened), ClientError> {
-    let kind = match level {
-        IsolationLevel::ReadCommitted => StreamKind::ConsumeReplica,
-        IsolationLevel::ReadUncommitted => StreamKind::ConsumeReplicaUncommitted,
-    };
-    let from = OffsetSpec::At(offset);
-    open_frames(link, kind, ConsumeOpen { log, from }).await
-}
-
-async fn open_frames(
-    link: &Link,
-    kind: StreamKind,
     message: ConsumeOpen,
+    from_replica: bool,
+    level: IsolationLevel,
 ) -> Result<(FrameReceiver, ConsumeOpened), ClientError> {
-    let connection = link.connection().await?;
-    let opened = open_on(link, &connection, kind, &message).await?;
+    let kind = match (level, from_replica) {
+        (IsolationLevel::ReadCommitted, false) => StreamKind::Consume,
+        (IsolationLevel::ReadCommitted, true) => StreamKind::ConsumeReplica,
+        (IsolationLevel::ReadUncommitted, false) => StreamKind::ConsumeUncommitted,
+        (IsolationLevel::ReadUncommitted, true) => StreamKind::ConsumeReplicaUncommitted,
+    };
+    let opened = open(link, kind, &message).await?;
     let (send, recv, rest, response) = opened;
     let seed = message.log.checksum_seed();
     let reader = FrameReader::new(seed, MAX_FRAME_LEN, rest);
@@ -274,7 +246,6 @@ async fn open_frames(
             recv,
             reader,
             _send: send,
-            connection,
         },
         response,
     ))
@@ -291,7 +262,7 @@ pub(crate) async fn open<M: Message, A: Message>(
     open_on(link, &connection, kind, message).await
 }
 
-async fn open_on<M: Message, A: Message>(
+pub(crate) async fn open_on<M: Message, A: Message>(
     link: &Link,
     connection: &Connection,
     kind: StreamKind,
@@ -412,7 +383,12 @@ fn connection_error(remote: &Remote, error: &ConnectionError) -> ClientError {
 }
 
 fn reset(remote: &Remote, code: VarInt) -> ClientError {
-    match reset_error(code.into_inner()) {
+    stream_error(remote, reset_error(code.into_inner()))
+}
+
+/// Returns the error for a stream or channel that the broker has ended with only a code.
+pub(crate) fn stream_error(remote: &Remote, code: ErrorCode) -> ClientError {
+    match code {
         ErrorCode::None => remote.disconnected("the broker ended the stream"),
         code @ ErrorCode::TopicAuthorizationFailed => {
             let message = "access is no longer authorized".to_owned();

@@ -2,26 +2,27 @@
 //!
 //! They are read from their start, because all their records are newer than the consumer.
 
+use std::sync::Arc;
+
 use millrace_model::PartitionId;
 use millrace_wire::OffsetSpec;
 use tokio::sync::oneshot;
 
-use super::fetcher::Item;
+use super::feed::Item;
 use super::{Consumer, Partition};
 use crate::runtime::race;
 
 impl Consumer {
-    /// Starts a task that reports added partitions on the fetchers' channel, so that reading a
+    /// Starts a task that reports added partitions through the feed, so that reading a
     /// record needs no further check.
     pub(super) fn watch_partition_count(&mut self) {
         let watch = self.client.watch_topic(&self.topic);
         let (id, mut count) = (self.topic.id, self.topic.partitions());
-        let items = self.fetch_state.items.clone();
+        let feed = Arc::clone(self.feed.source());
         let report = async move {
             loop {
                 count = watch.partitions_added(id, count).await;
-                // A send fails only if the consumer was dropped, which also ends this task.
-                let _ = items.send((0, Item::PartitionCount(count)));
+                feed.push([(0, Item::PartitionCount(count))]);
             }
         };
         let (task, dropped) = oneshot::channel();
@@ -36,7 +37,7 @@ impl Consumer {
             let mut partition = Partition::new(&self.topic, id);
             partition.is_added = true;
             self.partitions.push(partition);
-            self.spawn_fetcher(self.partitions.len() - 1, OffsetSpec::Earliest);
+            self.start_fetcher(self.partitions.len() - 1, OffsetSpec::Earliest);
         }
     }
 }

@@ -1,25 +1,26 @@
-//! The fetcher task of one partition.
+//! The reading side of one partition: its position, and what to do when its channel ends.
 //!
-//! The task reads the consume stream while the consumer has buffer space, and reopens a broken
-//! stream at the current position. If the consumer has a rack, the task prefers a replica in that
-//! rack (`nearby`) and falls back to the leader.
+//! A session drives it. Between sessions, a task of its own looks for the leader, or for a replica in
+//! the consumer's rack (`nearby`), and the next channel continues at the position.
 
-use std::future::pending;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_model::{ErrorCode, FrameHeader, LogId, Offset};
-use millrace_wire::{ConsumeOpened, OffsetSpec};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use millrace_model::{ErrorCode, LogId, Offset};
+use millrace_wire::{ChannelRecord, ConsumeOpen, ConsumeOpened, OffsetSpec};
+use tokio::sync::{Semaphore, oneshot};
 
-use super::OffsetReset;
+use super::credit::HeldCredit;
+use super::feed::{BufferedFrame, FeedSource, Item, Numbered};
+use super::nearby::{self, Nearby};
+use super::{OffsetReset, session};
+use crate::ClientError;
+use crate::channels::{Departure, Member, Route};
 use crate::link::Link;
-use crate::retry::{Retries, RetryOn};
-use crate::runtime::{Either, race};
-use crate::streams::{FrameReceiver, open_consume};
-use crate::transport::KEEP_ALIVE_INTERVAL;
-use crate::{Client, ClientError};
+use crate::retry::RetryOn;
+use crate::runtime::race;
 
 /// Delay before reopening a stream that the broker rejected or ended. Kafka's `retry.backoff.ms`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -36,40 +37,6 @@ const OPEN_ATTEMPTS: u32 = 3;
 /// over a slow connection.
 const CONGESTED_ATTEMPTS: u32 = 10;
 
-/// A broker in a cluster that sends nothing for this long may have failed, because a keep-alive was
-/// sent in the meantime.
-const SILENCE_TIMEOUT: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
-
-/// A message from a fetcher to the consumer.
-#[derive(Debug)]
-pub(crate) enum Item {
-    /// The stream was opened for the first time.
-    Opened(ConsumeOpened),
-    Frame(BufferedFrame),
-    /// The partition failed; no more items follow.
-    Failed(ClientError),
-    /// The topic now has this many partitions. The item belongs to no fetcher.
-    PartitionCount(u32),
-}
-
-/// A frame that the consumer has not decoded yet.
-#[derive(Debug)]
-pub(crate) struct BufferedFrame {
-    pub(crate) bytes: Bytes,
-    /// Whether the stream ended with `CORRUPT_MESSAGE` just before this frame. If so, an empty
-    /// frame marks lost records.
-    pub(crate) follows_corruption: bool,
-    /// The frame's buffer permits, released on drop.
-    pub(crate) permits: BufferPermits,
-}
-
-/// The permits that a frame holds until its records have been returned to the application.
-#[derive(Debug)]
-pub(crate) struct BufferPermits {
-    _bytes: OwnedSemaphorePermit,
-    _frame: OwnedSemaphorePermit,
-}
-
 /// The retry policy for opening the initial stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenPolicy {
@@ -82,198 +49,214 @@ pub(crate) enum OpenPolicy {
     Retry,
 }
 
-/// The task that reads one partition and sends its frames to the consumer.
-pub(crate) struct Fetcher {
-    pub(crate) client: Client,
-    pub(crate) log: LogId,
-    /// Identifies this task's items to the consumer.
-    pub(crate) index: usize,
-    pub(crate) reset: OffsetReset,
-    pub(crate) open_policy: OpenPolicy,
-    pub(crate) items: flume::Sender<(usize, Item)>,
-    /// The consumer's buffer budget in bytes, shared by all partitions.
-    pub(crate) bytes: Arc<Semaphore>,
-    pub(crate) buffer_bytes: usize,
-    /// Limits the number of buffered frames of this partition.
-    pub(crate) frame_permits: Arc<Semaphore>,
-    /// The consumer's rack.
-    pub(crate) rack: Option<Arc<str>>,
+/// Reads one partition for the consumer.
+#[derive(Debug)]
+pub(super) struct Fetcher {
+    feed: Arc<FeedSource>,
+    log: LogId,
+    /// Identifies this fetcher's items to the consumer.
+    number: usize,
+    open_policy: OpenPolicy,
+    stop: Arc<StopSignal>,
+    /// Where the next channel starts.
+    from: OffsetSpec,
+    /// The offset after the delivered frames, once a channel has been open.
+    position: Option<Offset>,
+    /// Set while the frames come from a replica in the rack.
+    nearby: Option<Nearby>,
+    /// Signals such a replica while the frames come from the leader.
+    rack_watch: Option<oneshot::Receiver<()>>,
+    follows_corruption: bool,
+    started_at: Instant,
+    /// The attempts to read from the leader.
+    attempt: u32,
+    /// The position at the start of the last attempt.
+    attempted_at: Option<Offset>,
+    storage_errors: u32,
 }
 
-/// The replica that frames are read from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
-    Leader,
-    /// A replica in the consumer's rack.
-    Nearby,
+/// Stops a fetcher when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Stop(Arc<StopSignal>);
+
+#[derive(Debug)]
+struct StopSignal {
+    /// Closed to stop the fetcher.
+    running: Semaphore,
+    /// The fetcher's latest session.
+    route: Mutex<Option<Route>>,
 }
 
 impl Fetcher {
-    /// Runs until the partition fails, or the consumer closes `end`.
-    pub(crate) async fn run(self, from: OffsetSpec, end: Arc<Semaphore>) {
-        race(self.fetch(from), end.acquire()).await;
-    }
-
-    async fn fetch(&self, from: OffsetSpec) {
-        let mut from = from;
-        let mut position = None;
-        let mut attempt = 0_u32;
-        let retries = self.client.retries(RetryOn::Failover);
-        let mut storage_errors = 0_u32;
-        let mut follows_corruption = false;
-        loop {
-            (from, position) = self
-                .read_nearby(from, position, &mut follows_corruption)
-                .await;
-            let before = position;
-            attempt = attempt.saturating_add(1);
-            let link = self.client.link(self.log);
-            let opening = open_consume(&link, self.log, from, self.client.isolation_level());
-            let error = match race(opening, self.client.leader_changed(self.log, &link)).await {
-                Either::Left(Ok((mut frames, opened))) => {
-                    if position.is_none() {
-                        self.notify(Item::Opened(opened));
-                    }
-                    let mut at = opened.start;
-                    let (source, damage) = (Source::Leader, &mut follows_corruption);
-                    let forwarding = self.forward(&link, &mut frames, &mut at, source, damage);
-                    let ended = race(forwarding, self.rack_replica_available()).await;
-                    position = Some(at);
-                    from = OffsetSpec::At(at);
-                    match ended {
-                        Either::Left(error) => error,
-                        Either::Right(()) => continue,
-                    }
-                }
-                Either::Left(Err(error)) => error,
-                Either::Right(()) => link
-                    .remote()
-                    .disconnected("the partition leader has changed"),
-            };
-            let is_corruption = error.code() == ErrorCode::CorruptMessage;
-            follows_corruption |= is_corruption;
-            storage_errors = match is_corruption || error.code() == ErrorCode::KafkaStorageError {
-                true if position == before => storage_errors + 1,
-                _ => 0,
-            };
-            if storage_errors > STORAGE_ATTEMPTS {
-                return self.fail(self.with_reason(error).await);
-            }
-            match self.recovery_action(&error, position, attempt, &retries) {
-                RecoveryAction::Retry => {}
-                RecoveryAction::Reset(spec) => from = spec,
-                RecoveryAction::Fail => return self.fail(error),
-            }
-            tracing::debug!(log = %self.log, %error, "reopening the consume stream");
-            let moved = self.client.find_leader(self.log).await;
-            if moved != Ok(true) && !matches!(error, ClientError::Connect { .. }) {
-                self.client.shared().runtime.sleep(RETRY_BACKOFF).await;
-            }
+    pub(super) fn start(
+        feed: Arc<FeedSource>,
+        log: LogId,
+        number: usize,
+        from: OffsetSpec,
+        open_policy: OpenPolicy,
+    ) -> Stop {
+        let stop = Arc::new(StopSignal {
+            running: Semaphore::new(0),
+            route: Mutex::default(),
+        });
+        let fetcher = Box::new(Self {
+            started_at: feed.client.shared().runtime.now(),
+            feed,
+            log,
+            number,
+            open_policy,
+            stop: Arc::clone(&stop),
+            from,
+            position: None,
+            nearby: None,
+            rack_watch: None,
+            follows_corruption: false,
+            attempt: 0,
+            attempted_at: None,
+            storage_errors: 0,
+        });
+        match fetcher.feed.rack {
+            None => fetcher.attach_to_leader(),
+            Some(_) => fetcher.depart(Departure::Moved),
         }
+        Stop(stop)
     }
 
-    /// Forwards frames until the stream ends, and returns the reason. Cancel safe: `position`
-    /// covers exactly the forwarded frames.
-    pub(super) async fn forward(
-        &self,
-        link: &Arc<Link>,
-        frames: &mut FrameReceiver,
-        position: &mut Offset,
-        source: Source,
-        follows_corruption: &mut bool,
-    ) -> ClientError {
-        loop {
-            let forward = self.forward_one(link, frames, position, source, follows_corruption);
-            match forward.await {
-                Ok(true) => {}
-                Ok(false) => return frames.ended(),
-                Err(error) => return error,
-            }
+    /// Joins a session. Returns the record that opens the channel, or `None` if the fetcher has been
+    /// stopped.
+    pub(super) fn enter(&self, route: Route) -> Option<ChannelRecord> {
+        *self.stop.route() = Some(route);
+        let from = self.nearby.map_or(self.from, |it| OffsetSpec::At(it.start));
+        (!self.stop.running.is_closed()).then_some(ChannelRecord::OpenConsume {
+            open: ConsumeOpen {
+                log: self.log,
+                from,
+            },
+            from_replica: self.nearby.is_some(),
+        })
+    }
+
+    /// Returns whether the fetcher has been stopped, or has found a replica in its rack.
+    pub(super) fn wants_to_leave(&mut self) -> bool {
+        let has_nearby = self
+            .rack_watch
+            .as_mut()
+            .is_some_and(|it| it.try_recv().is_ok());
+        has_nearby || self.stop.running.is_closed()
+    }
+
+    pub(super) fn on_opened(&mut self, mut opened: ConsumeOpened) -> Option<Numbered> {
+        if let (Some(rack), None) = (&self.feed.rack, self.nearby) {
+            let stop = Arc::clone(&self.stop);
+            let wake = move || stop.ring();
+            self.rack_watch = Some(nearby::watch(&self.feed.client, rack, self.log, wake));
         }
-    }
-
-    /// Waits for the next frame header. If the whole connection is silent, checks for a leader
-    /// change, or gives up on a follower.
-    async fn next_header(
-        &self,
-        link: &Arc<Link>,
-        frames: &mut FrameReceiver,
-        source: Source,
-    ) -> Result<Option<FrameHeader>, ClientError> {
-        let mut last_datagrams = frames.datagrams();
-        loop {
-            let silent = async {
-                match self.client.has_other_brokers() {
-                    true => self.client.shared().runtime.sleep(SILENCE_TIMEOUT).await,
-                    false => pending().await,
-                }
-            };
-            if let Either::Left(header) = race(frames.next_header(), silent).await {
-                return header;
-            }
-            let now = frames.datagrams();
-            if now != last_datagrams {
-                last_datagrams = now;
-                continue;
-            }
-            if source == Source::Nearby {
-                return Err(link.remote().disconnected("the replica stopped responding"));
-            }
-            self.client.check_leader(self.log).await;
-            if !Arc::ptr_eq(&self.client.link(self.log), link) {
-                return Err(link
-                    .remote()
-                    .disconnected("the partition leader has changed"));
-            }
+        if let Some(end) = self.nearby.and_then(|it| it.end) {
+            opened.high_watermark = opened.high_watermark.max(end);
         }
+        self.from = OffsetSpec::At(opened.start);
+        let is_first = self.position.replace(opened.start).is_none();
+        is_first.then_some((self.number, Item::Opened(opened)))
     }
 
-    /// Forwards one frame. Buffer space is acquired before reading, so a full buffer applies
-    /// backpressure to the broker.
-    async fn forward_one(
-        &self,
-        link: &Arc<Link>,
-        frames: &mut FrameReceiver,
-        position: &mut Offset,
-        source: Source,
-        follows_corruption: &mut bool,
-    ) -> Result<bool, ClientError> {
-        let frame_permit = Arc::clone(&self.frame_permits).acquire_owned().await;
-        let frame_permit = frame_permit.map_err(|_| ClientError::Closed)?;
-        let Some(header) = self.next_header(link, frames, source).await? else {
-            return Ok(false);
+    /// Returns the item for a frame that ends before `next`, unless the consumer has it already.
+    pub(super) fn on_frame(
+        &mut self,
+        next: Offset,
+        bytes: Bytes,
+        credit: HeldCredit,
+    ) -> Option<Numbered> {
+        if self.position >= Some(next) {
+            return None;
+        }
+        (self.position, self.from) = (Some(next), OffsetSpec::At(next));
+        let frame = BufferedFrame {
+            bytes,
+            follows_corruption: std::mem::take(&mut self.follows_corruption),
+            credit,
         };
-        // A frame larger than the whole buffer takes all of it.
-        let share = u32::try_from(header.len().min(self.buffer_bytes)).unwrap_or(u32::MAX);
-        let bytes = Arc::clone(&self.bytes).acquire_many_owned(share).await;
-        let bytes = bytes.map_err(|_| ClientError::Closed)?;
-        let Some(frame) = frames.next().await? else {
-            return Ok(false);
-        };
-        let next = header.next_offset();
-        if next > *position {
-            *position = next;
-            let permits = BufferPermits {
-                _bytes: bytes,
-                _frame: frame_permit,
-            };
-            self.notify(Item::Frame(BufferedFrame {
-                bytes: frame.into_bytes(),
-                follows_corruption: std::mem::take(follows_corruption),
-                permits,
-            }));
-        }
-        Ok(true)
+        Some((self.number, Item::Frame(frame)))
     }
 
-    fn recovery_action(
-        &self,
-        error: &ClientError,
-        position: Option<Offset>,
-        attempt: u32,
-        retries: &Retries<'_>,
-    ) -> RecoveryAction {
-        match (error.code(), self.reset) {
+    /// Finds the next session after a departure, unless the partition fails.
+    async fn resume(mut self: Box<Self>, error: Option<ClientError>) {
+        let was_nearby = self.nearby.take().is_some();
+        if let Some(error) = error {
+            tracing::debug!(log = %self.log, %error, was_nearby, "the consume channel has ended");
+            self.follows_corruption |= error.code() == ErrorCode::CorruptMessage;
+            if was_nearby {
+                return self.attach_to_leader();
+            }
+            if let Err(error) = self.recover(error).await {
+                let error = self.feed.client.with_topic_name(self.log, error);
+                return self
+                    .feed
+                    .push([(self.number, Item::Failed(Box::new(error)))]);
+            }
+        }
+        if let Some(rack) = &self.feed.rack {
+            let (open, needs_end) = ((self.log, self.from), self.position.is_none());
+            // After an error, the leader is asked the same.
+            if let Ok(Some((link, nearby))) =
+                nearby::find(&self.feed.client, rack, open, needs_end).await
+            {
+                self.nearby = Some(nearby);
+                return self.attach(link);
+            }
+        }
+        self.attach_to_leader();
+    }
+
+    /// Prepares the next attempt after an error of the leader.
+    ///
+    /// # Errors
+    /// The partition fails.
+    async fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
+        let is_storage_error = matches!(
+            error.code(),
+            ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError
+        );
+        self.storage_errors = match is_storage_error && self.position == self.attempted_at {
+            true => self.storage_errors + 1,
+            false => 0,
+        };
+        if self.storage_errors > STORAGE_ATTEMPTS {
+            return Err(self.with_reason(error).await);
+        }
+        match self.recovery_action(&error) {
+            RecoveryAction::Retry => {}
+            RecoveryAction::Reset(spec) => self.from = spec,
+            RecoveryAction::Fail => return Err(error),
+        }
+        let client = &self.feed.client;
+        let moved = client.find_leader(self.log).await;
+        if moved != Ok(true) && !matches!(error, ClientError::Connect { .. }) {
+            client.shared().runtime.sleep(RETRY_BACKOFF).await;
+        }
+        Ok(())
+    }
+
+    fn attach_to_leader(mut self: Box<Self>) {
+        (self.attempt, self.attempted_at) = (self.attempt.saturating_add(1), self.position);
+        let link = self.feed.client.link(self.log);
+        self.attach(link);
+    }
+
+    fn attach(self: Box<Self>, link: Arc<Link>) {
+        let feed = Arc::clone(&self.feed);
+        if let Some(entrance) = feed.sessions.attach(link, self) {
+            let runtime = feed.client.shared().runtime.clone();
+            runtime.spawn(session::run(feed, entrance));
+        }
+    }
+
+    fn recovery_action(&self, error: &ClientError) -> RecoveryAction {
+        let (position, attempt) = (self.position, self.attempt);
+        let retries = self
+            .feed
+            .client
+            .retries_since(RetryOn::Failover, self.started_at);
+        match (error.code(), self.feed.reset) {
             (ErrorCode::OffsetOutOfRange, OffsetReset::Earliest) => {
                 tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the earliest offset");
                 RecoveryAction::Reset(OffsetSpec::Earliest)
@@ -314,7 +297,7 @@ impl Fetcher {
     /// Returns whether the response may have been delayed by the records of other partitions.
     fn is_delayed_by_records(&self, error: &ClientError) -> bool {
         matches!(error, ClientError::TimedOut { .. })
-            && self.bytes.available_permits() < self.buffer_bytes
+            && self.feed.has_frames.load(Ordering::Relaxed)
     }
 
     /// Adds the broker's explanation to the error, if there is one.
@@ -322,7 +305,7 @@ impl Fetcher {
         let ClientError::Broker { code, .. } = error else {
             return error;
         };
-        match self.client.reason(self.log).await {
+        match self.feed.client.reason(self.log).await {
             Some(reason) => ClientError::Broker {
                 code,
                 message: format!("cannot continue reading {}: {reason}", self.log),
@@ -330,18 +313,55 @@ impl Fetcher {
             None => error,
         }
     }
+}
 
-    fn fail(&self, error: ClientError) {
-        self.notify(Item::Failed(self.client.with_topic_name(self.log, error)));
+impl Member for Box<Fetcher> {
+    fn log(&self) -> LogId {
+        self.log
     }
 
-    pub(super) fn notify(&self, item: Item) {
-        // A send fails only if the consumer was dropped, which also ends this task.
-        let _ = self.items.send((self.index, item));
+    fn follows_leader(&self) -> bool {
+        self.nearby.is_none()
+    }
+
+    fn depart(mut self, departure: Departure) {
+        if self.stop.running.is_closed() {
+            return;
+        }
+        self.rack_watch = None;
+        let error = match departure {
+            Departure::NotOpened(error) | Departure::Broken(error) => Some(error),
+            Departure::Moved => None,
+        };
+        let (runtime, stop) = (
+            self.feed.client.shared().runtime.clone(),
+            Arc::clone(&self.stop),
+        );
+        runtime.spawn(async move {
+            race(stop.running.acquire(), self.resume(error)).await;
+        });
     }
 }
 
-/// The action to take after a stream has ended.
+impl StopSignal {
+    fn ring(&self) {
+        self.route().iter().for_each(Route::ring);
+    }
+
+    /// No code can panic while holding this lock.
+    fn route(&self) -> MutexGuard<'_, Option<Route>> {
+        self.route.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Stop {
+    fn drop(&mut self) {
+        self.0.running.close();
+        self.0.ring();
+    }
+}
+
+/// The action to take after a channel has ended.
 enum RecoveryAction {
     Retry,
     Reset(OffsetSpec),

@@ -1,27 +1,29 @@
 //! The consumer, which merges the records of a topic's partitions in arrival order.
 
 mod added_partitions;
+pub(crate) mod credit;
+pub(crate) mod feed;
 pub(crate) mod fetcher;
 mod nearby;
 pub(crate) mod record;
 mod seek;
+mod session;
 mod stream;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::vec;
 
 use millrace_model::{Decompressor, LogId, MAX_FRAME_LEN, Offset, PartitionId};
 use millrace_wire::{OffsetSpec, Topic};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
-use self::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, OpenPolicy};
+use self::credit::HeldCredit;
+use self::feed::{BufferedFrame, Feed, Item, Until};
+use self::fetcher::{OpenPolicy, Stop};
 pub use self::record::{ConsumerRecord, RecordHeader};
 pub use self::stream::RecordStream;
 use crate::{Client, ClientError};
-
-/// Frames buffered per partition: the current one and the next.
-pub(crate) const FRAMES_PER_PARTITION: usize = 2;
 
 /// Default buffer size. Kafka's `fetch.max.bytes` is 50 MiB; a stream needs less because it has no
 /// round trips.
@@ -55,8 +57,8 @@ pub struct ConsumerOptions {
     pub from_by_partition: Vec<(PartitionId, OffsetSpec)>,
     /// The policy for an out-of-range offset.
     pub offset_reset: OffsetReset,
-    /// Maximum bytes of buffered frames across all partitions. In addition, the broker sends up to
-    /// `ConnectOptions::stream_window_bytes` ahead per partition.
+    /// Maximum bytes of buffered frames across all partitions. Each broker shard may exceed its share
+    /// with the reads that it has begun, usually by at most 3 MiB.
     pub buffer_bytes: usize,
     /// Maximum decompressed size of a batch, in bytes.
     pub decompressed_bytes_max: usize,
@@ -95,14 +97,6 @@ impl ConsumerOptions {
             ..self
         }
     }
-
-    fn start_of(&self, partition: PartitionId) -> OffsetSpec {
-        let partition_start = self
-            .from_by_partition
-            .iter()
-            .find(|(id, _)| *id == partition);
-        partition_start.map_or(self.from, |(_, from)| *from)
-    }
 }
 
 /// Reads the partitions of one topic. Records are ordered within a partition; partitions are
@@ -122,14 +116,11 @@ pub struct Consumer {
     /// The partition index of each running fetcher. Numbers are never reused, so items from a
     /// stopped fetcher are ignored.
     fetchers: BTreeMap<usize, usize>,
-    next_number: usize,
+    /// The partition at which the last search for one with unread records has stopped.
+    unfinished: AtomicUsize,
     /// Dropped to end the task that reports added partitions.
     watch_task: Option<oneshot::Sender<()>>,
-    fetch_state: FetchState,
-    /// Items from the fetchers, tagged with the task number.
-    items: flume::Receiver<(usize, Item)>,
-    /// Frames received but not needed yet. Bounded, because each frame holds its buffer permits.
-    parked: VecDeque<(usize, BufferedFrame)>,
+    feed: Feed,
     current: Option<CurrentFrame>,
     /// Errors of other partitions that occurred while waiting for one partition to open.
     failures: VecDeque<ClientError>,
@@ -141,21 +132,11 @@ pub struct Consumer {
 impl std::panic::UnwindSafe for Consumer {}
 impl std::panic::RefUnwindSafe for Consumer {}
 
-/// State shared with the fetchers.
-#[derive(Debug)]
-struct FetchState {
-    reset: OffsetReset,
-    rack: Option<Arc<str>>,
-    items: flume::Sender<(usize, Item)>,
-    bytes: Arc<Semaphore>,
-    buffer_bytes: usize,
-}
-
 #[derive(Debug)]
 struct Partition {
     log: LogId,
-    /// The number of the running fetcher.
-    fetcher: Option<usize>,
+    /// The running fetcher and its number.
+    fetcher: Option<(usize, Stop)>,
     /// The next offset to return to the application.
     position: Offset,
     /// The high watermark when the stream was first opened.
@@ -165,8 +146,6 @@ struct Partition {
     open: bool,
     failed: bool,
     paused: bool,
-    /// Closed to stop the fetcher.
-    stop: Arc<Semaphore>,
 }
 
 /// The frame whose records are currently being returned.
@@ -175,15 +154,7 @@ struct CurrentFrame {
     partition: usize,
     records: vec::IntoIter<ConsumerRecord>,
     next: Offset,
-    _permits: BufferPermits,
-}
-
-/// Selects the partitions to read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Until {
-    Forever,
-    /// Only partitions that have not reached the end offset recorded when they were opened.
-    End,
+    _credit: HeldCredit,
 }
 
 impl Consumer {
@@ -191,23 +162,10 @@ impl Consumer {
         client: Client,
         options: ConsumerOptions,
     ) -> Result<Self, ClientError> {
-        if options.buffer_bytes == 0 || options.buffer_bytes > Semaphore::MAX_PERMITS {
-            let reason = "must be at least 1 and fit in memory".to_owned();
-            return Err(ClientError::Options {
-                name: "buffer_bytes",
-                reason,
-            });
-        }
+        let (reset, rack) = (options.offset_reset, options.rack.as_deref());
+        let feed = Feed::new(client.clone(), reset, rack, options.buffer_bytes)?;
         let topic = client.topic(&options.topic).await?;
         let partitions = selected_partitions(&topic, &options)?;
-        let (sender, items) = flume::unbounded();
-        let fetch_state = FetchState {
-            reset: options.offset_reset,
-            rack: options.rack.as_deref().map(Arc::from),
-            items: sender,
-            bytes: Arc::new(Semaphore::new(options.buffer_bytes)),
-            buffer_bytes: options.buffer_bytes,
-        };
         let mut consumer = Self {
             client,
             partitions: partitions
@@ -215,24 +173,26 @@ impl Consumer {
                 .map(|partition| Partition::new(&topic, partition))
                 .collect(),
             fetchers: BTreeMap::new(),
-            next_number: 0,
+            unfinished: AtomicUsize::new(0),
             watch_task: None,
             topic,
-            fetch_state,
-            items,
-            parked: VecDeque::new(),
+            feed,
             current: None,
             failures: VecDeque::new(),
             decompressor: Decompressor::new(),
             decompressed_bytes_max: options.decompressed_bytes_max,
         };
+        // The first entry of a partition takes effect.
+        let starts: BTreeMap<_, _> = options.from_by_partition.iter().rev().copied().collect();
         for index in 0..consumer.partitions.len() {
-            let from = options.start_of(consumer.partitions[index].log.partition);
-            consumer.spawn_fetcher(index, from);
+            let from = starts.get(&consumer.partitions[index].log.partition);
+            consumer.start_fetcher(index, *from.unwrap_or(&options.from));
         }
-        while consumer.partitions.iter().any(|partition| !partition.open) {
-            let (number, item) = consumer.receive().await?;
-            consumer.park(number, item)?;
+        for index in 0..consumer.partitions.len() {
+            while !consumer.partitions[index].open {
+                let (number, item) = consumer.feed.receive_status().await;
+                consumer.handle(number, item)?;
+            }
         }
         if options.partitions.is_none() {
             consumer.watch_partition_count();
@@ -279,7 +239,9 @@ impl Consumer {
     /// Same as [`Consumer::next`].
     pub async fn next_batch(&mut self) -> Result<Vec<ConsumerRecord>, ClientError> {
         let first = self.next().await?;
-        let mut batch = vec![first];
+        let rest = self.current.as_ref().map_or(0, |it| it.records.len());
+        let mut batch = Vec::with_capacity(1 + rest);
+        batch.push(first);
         batch.extend(std::iter::from_fn(|| self.next_of_current()));
         Ok(batch)
     }
@@ -294,13 +256,10 @@ impl Consumer {
                 return Ok(Some(record));
             }
             self.report_failure()?;
-            match self.parked.pop_front() {
-                Some((index, fetched)) => self.decode(index, fetched)?,
-                None => match self.items.try_recv() {
-                    Ok((number, item)) => self.handle(number, item)?,
-                    Err(_) if self.has_failed() => return Err(ClientError::Closed),
-                    Err(_) => return Ok(None),
-                },
+            match self.feed.try_receive(Until::Forever) {
+                Some((number, item)) => self.handle(number, item)?,
+                None if self.has_failed() => return Err(ClientError::Closed),
+                None => return Ok(None),
             }
         }
     }
@@ -338,45 +297,26 @@ impl Consumer {
     /// opened.
     #[must_use]
     pub fn is_at_end(&self) -> bool {
-        self.partitions.iter().all(Partition::is_at_end)
+        // Starting at the last result keeps the calls for one backlog linear in its partitions.
+        let first = self.unfinished.load(Ordering::Relaxed);
+        let mut indexes = (first..self.partitions.len()).chain(0..first);
+        let unfinished = indexes.find(|index| !self.partitions[*index].is_at_end());
+        self.unfinished
+            .store(unfinished.unwrap_or(0), Ordering::Relaxed);
+        unfinished.is_none()
     }
 
     /// Starts a partition's fetcher, and returns its number.
-    fn spawn_fetcher(&mut self, index: usize, from: OffsetSpec) -> usize {
-        let number = self.next_number;
-        self.next_number += 1;
-        self.fetchers.insert(number, index);
+    fn start_fetcher(&mut self, index: usize, from: OffsetSpec) -> usize {
         let partition = &mut self.partitions[index];
-        partition.fetcher = Some(number);
-        let fetcher = Fetcher {
-            client: self.client.clone(),
-            log: partition.log,
-            index: number,
-            reset: self.fetch_state.reset,
-            open_policy: match partition.is_added {
-                true => OpenPolicy::WhileTopicExists,
-                false => OpenPolicy::Once,
-            },
-            items: self.fetch_state.items.clone(),
-            bytes: Arc::clone(&self.fetch_state.bytes),
-            buffer_bytes: self.fetch_state.buffer_bytes,
-            frame_permits: Arc::new(Semaphore::new(FRAMES_PER_PARTITION)),
-            rack: self.fetch_state.rack.clone(),
+        let open_policy = match partition.is_added {
+            true => OpenPolicy::WhileTopicExists,
+            false => OpenPolicy::Once,
         };
-        let runtime = &self.client.shared().runtime;
-        runtime.spawn(fetcher.run(from, Arc::clone(&partition.stop)));
+        let (number, stop) = self.feed.start(partition.log, from, open_policy);
+        partition.fetcher = Some((number, stop));
+        self.fetchers.insert(number, index);
         number
-    }
-
-    /// Handles an item, but parks a frame for later instead of decoding it.
-    fn park(&mut self, number: usize, item: Item) -> Result<(), ClientError> {
-        match (item, self.index_of(number)) {
-            (Item::Frame(fetched), Some(index)) => {
-                self.parked.push_back((index, fetched));
-                Ok(())
-            }
-            (item, _) => self.handle(number, item),
-        }
     }
 
     /// Returns the index of the partition with this fetcher number, or `None` if the fetcher was
@@ -411,30 +351,21 @@ impl Consumer {
     /// Makes the next frame of a selected partition the current frame.
     async fn load(&mut self, until: Until) -> Result<(), ClientError> {
         self.report_failure()?;
-        let is_selected = |partition: &Partition| until == Until::Forever || !partition.is_at_end();
-        let at = self
-            .parked
-            .iter()
-            .position(|(index, _)| is_selected(&self.partitions[*index]));
-        if let Some((index, fetched)) = at.and_then(|at| self.parked.remove(at)) {
-            return self.decode(index, fetched);
+        let (number, item) = match self.feed.try_receive(until) {
+            Some(item) => item,
+            None if self.has_failed() => return Err(ClientError::Closed),
+            None => self.feed.receive(until).await,
+        };
+        let is_at_end = |index: usize| self.partitions[index].is_at_end();
+        match item {
+            Item::Frame(frame)
+                if until == Until::End && self.index_of(number).is_some_and(is_at_end) =>
+            {
+                self.feed.postpone(number, frame);
+                Ok(())
+            }
+            item => self.handle(number, item),
         }
-        let (number, item) = self.receive().await?;
-        let is_index_selected = |index: usize| is_selected(&self.partitions[index]);
-        match self.index_of(number).is_some_and(is_index_selected) {
-            true => self.handle(number, item),
-            false => self.park(number, item),
-        }
-    }
-
-    async fn receive(&mut self) -> Result<(usize, Item), ClientError> {
-        if self.has_failed() {
-            return Err(ClientError::Closed);
-        }
-        self.items
-            .recv_async()
-            .await
-            .map_err(|_| ClientError::Closed)
     }
 
     /// Handles an item from a fetcher, unless the fetcher was replaced.
@@ -457,7 +388,7 @@ impl Consumer {
             (Item::Frame(fetched), Some(index)) => self.decode(index, fetched),
             (Item::Failed(error), Some(index)) => {
                 self.partitions[index].failed = true;
-                Err(error)
+                Err(*error)
             }
         }
     }
@@ -481,22 +412,13 @@ impl Consumer {
             let lost = record::lost(&self.topic.name, partition.log.partition, from, next);
             return lost.map_or(Ok(()), Err);
         }
-        let (records, _permits) = (records.into_iter(), fetched.permits);
         self.current = Some(CurrentFrame {
             partition: index,
-            records,
+            records: records.into_iter(),
             next,
-            _permits,
+            _credit: fetched.credit,
         });
         Ok(())
-    }
-}
-
-impl Drop for Consumer {
-    fn drop(&mut self) {
-        for partition in &self.partitions {
-            partition.stop.close();
-        }
     }
 }
 
@@ -514,7 +436,6 @@ impl Partition {
             open: false,
             failed: false,
             paused: false,
-            stop: Arc::new(Semaphore::new(0)),
         }
     }
 

@@ -5,80 +5,75 @@
 //! watermark it knows. After any error on the follower, the fetcher continues on the leader at the
 //! same position, and the leader's response decides whether the error is real.
 
-use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_model::{ErrorCode, Offset};
+use millrace_model::{LogId, Offset};
 use millrace_wire::OffsetSpec;
+use tokio::sync::oneshot;
 
-use super::fetcher::{Fetcher, Item, Source};
-use crate::ClientError;
-use crate::streams::open_consume_replica;
+use crate::link::Link;
+use crate::runtime::{Either, race};
+use crate::{Client, ClientError};
 
 /// Interval between checks for an in-sync replica in the rack while reading from the leader. A
 /// check is one small request, sent only if the rack has a broker.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-impl Fetcher {
-    /// Reads from a replica in the rack, if there is one, until its stream ends. Returns where to
-    /// resume, and the position if a stream has been opened.
-    pub(super) async fn read_nearby(
-        &self,
-        from: OffsetSpec,
-        position: Option<Offset>,
-        follows_corruption: &mut bool,
-    ) -> (OffsetSpec, Option<Offset>) {
-        let mut position = position;
-        let reading = self.try_nearby(from, &mut position, follows_corruption);
-        match reading.await {
-            Ok(()) => {}
-            Err(error) => {
-                *follows_corruption |= error.code() == ErrorCode::CorruptMessage;
-                tracing::debug!(log = %self.log, %error, "stopped fetching from the nearby replica");
-            }
-        }
-        (position.map_or(from, OffsetSpec::At), position)
-    }
+/// The offsets for reading from a replica.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Nearby {
+    pub(super) start: Offset,
+    /// The end of the leader's log, if the consumer does not know its end offset yet.
+    pub(super) end: Option<Offset>,
+}
 
-    async fn try_nearby(
-        &self,
-        from: OffsetSpec,
-        position: &mut Option<Offset>,
-        follows_corruption: &mut bool,
-    ) -> Result<(), ClientError> {
-        let Some(rack) = &self.rack else {
-            return Ok(());
-        };
-        let Some(link) = self.client.replica_in(self.log, rack).await else {
-            return Ok(());
-        };
-        let start = match from {
-            OffsetSpec::At(offset) => offset,
-            other => self.client.start_at(self.log, other).await?,
-        };
-        let level = self.client.isolation_level();
-        let (mut frames, mut opened) = open_consume_replica(&link, self.log, start, level).await?;
-        if position.is_none() {
-            let latest = self.client.start_at(self.log, OffsetSpec::Latest).await?;
-            opened.high_watermark = opened.high_watermark.max(latest);
-            self.notify(Item::Opened(opened));
-        }
-        let at = position.insert(opened.start);
-        let forwarding = self.forward(&link, &mut frames, at, Source::Nearby, follows_corruption);
-        Err(forwarding.await)
-    }
+/// Finds a replica in the rack, if there is one.
+pub(super) async fn find(
+    client: &Client,
+    rack: &str,
+    open: (LogId, OffsetSpec),
+    needs_end: bool,
+) -> Result<Option<(Arc<Link>, Nearby)>, ClientError> {
+    let (log, from) = open;
+    let Some(link) = client.replica_in(log, rack).await else {
+        return Ok(None);
+    };
+    let start = match from {
+        OffsetSpec::At(offset) => offset,
+        other => client.start_at(log, other).await?,
+    };
+    let end = match needs_end {
+        true => Some(client.start_at(log, OffsetSpec::Latest).await?),
+        false => None,
+    };
+    Ok(Some((link, Nearby { start, end })))
+}
 
-    /// Resolves when a replica in the rack becomes available. Never resolves if the consumer has no
-    /// rack.
-    pub(super) async fn rack_replica_available(&self) {
-        let Some(rack) = &self.rack else {
-            return pending().await;
-        };
+/// Starts a task that signals when a replica in the rack is available, and then calls `wake`.
+/// Dropping the receiver ends it.
+pub(super) fn watch(
+    client: &Client,
+    rack: &Arc<str>,
+    log: LogId,
+    wake: impl FnOnce() + Send + 'static,
+) -> oneshot::Receiver<()> {
+    let (mut signal, receiver) = oneshot::channel();
+    let (runtime, client, rack) = (&client.shared().runtime, client.clone(), Arc::clone(rack));
+    let available = async move {
         loop {
-            self.client.shared().runtime.sleep(CHECK_INTERVAL).await;
-            if self.client.replica_in(self.log, rack).await.is_some() {
+            client.shared().runtime.sleep(CHECK_INTERVAL).await;
+            if client.replica_in(log, &rack).await.is_some() {
                 return;
             }
         }
-    }
+    };
+    runtime.spawn(async move {
+        if let Either::Right(()) = race(signal.closed(), available).await
+            && signal.send(()).is_ok()
+        {
+            wake();
+        }
+    });
+    receiver
 }

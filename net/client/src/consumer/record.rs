@@ -73,21 +73,21 @@ pub(crate) fn decode_batch(
     decompressor: &mut Decompressor,
     limit: usize,
 ) -> Result<Vec<ConsumerRecord>, BatchError> {
-    let mut selected = Vec::new();
-    for record in batch.records(decompressor, limit)? {
-        let record = record?;
-        if filter(record.offset) {
-            selected.push(record);
-        }
-    }
-    let records = match batch.compression() {
-        Compression::None => selected
-            .iter()
-            .map(|record| owned(log, record, |part| bytes.slice_ref(part)))
-            .collect(),
+    let records = batch.records(decompressor, limit)?;
+    let selected = records.filter(|record| record.as_ref().map_or(true, |it| filter(it.offset)));
+    if batch.compression() != Compression::None {
         // The decompressor's buffer is reused for the next batch, so copy the records out.
-        _ => copied_records(log, &selected),
-    };
+        return Ok(copied_records(
+            log,
+            &selected.collect::<Result<Vec<_>, _>>()?,
+        ));
+    }
+    // A record takes at least seven bytes, whatever the header claims.
+    let count = (batch.header().record_count as usize).min(batch.bytes().len() / 7);
+    let mut records = Vec::with_capacity(count);
+    for record in selected {
+        records.push(owned(log, &record?, |part| bytes.slice_ref(part)));
+    }
     Ok(records)
 }
 

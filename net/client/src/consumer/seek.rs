@@ -4,11 +4,8 @@
 //! one. A paused partition uses no buffer space; on resume the broker resends the discarded
 //! records.
 
-use std::sync::Arc;
-
 use millrace_model::{ErrorCode, PartitionId};
 use millrace_wire::OffsetSpec;
-use tokio::sync::Semaphore;
 
 use super::Consumer;
 use crate::ClientError;
@@ -76,10 +73,10 @@ impl Consumer {
         self.stop(index);
         let partition = &mut self.partitions[index];
         (partition.open, partition.failed, partition.is_added) = (false, false, false);
-        let number = self.spawn_fetcher(index, from);
+        let number = self.start_fetcher(index, from);
         while !self.partitions[index].open {
-            let (source_index, item) = self.receive().await?;
-            match self.park(source_index, item) {
+            let (source_index, item) = self.feed.receive_status().await;
+            match self.handle(source_index, item) {
                 Err(error) if source_index == number => return Err(error),
                 // Another partition failed. Report that when records are next requested.
                 Err(error) => self.failures.push_back(error),
@@ -91,14 +88,10 @@ impl Consumer {
 
     /// Stops a partition's fetcher and discards its buffered frames.
     fn stop(&mut self, index: usize) {
-        let partition = &mut self.partitions[index];
-        partition.stop.close();
-        partition.stop = Arc::new(Semaphore::new(0));
-        if let Some(number) = partition.fetcher.take() {
+        if let Some((number, _stop)) = self.partitions[index].fetcher.take() {
             self.fetchers.remove(&number);
+            self.feed.forget(number);
         }
-        self.parked
-            .retain(|(parked_index, _)| *parked_index != index);
         if self
             .current
             .as_ref()
@@ -109,9 +102,10 @@ impl Consumer {
     }
 
     fn index_by_id(&self, partition: PartitionId) -> Result<usize, ClientError> {
-        let mut partitions = self.partitions.iter();
-        let index = partitions.position(|state| state.log.partition == partition);
-        index.ok_or_else(|| {
+        let index = self
+            .partitions
+            .binary_search_by_key(&partition, |it| it.log.partition);
+        index.map_err(|_| {
             ClientError::rejected(
                 ErrorCode::UnknownTopicOrPartition,
                 format!(

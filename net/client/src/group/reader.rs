@@ -4,19 +4,22 @@
 //! A stopped partition returns no records but is kept until it is removed, because its position
 //! still has to be committed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::vec;
 
 use millrace_model::{Decompressor, LogId, Offset, PartitionId};
 use millrace_wire::OffsetSpec;
-use tokio::sync::Semaphore;
 
 use super::commit::is_recreated;
 use super::initial_partitions::InitialPartitions;
 use super::{GroupPartition, GroupRecord};
-use crate::consumer::fetcher::{BufferPermits, BufferedFrame, Fetcher, Item, OpenPolicy};
-use crate::consumer::{FRAMES_PER_PARTITION, record};
+use crate::consumer::credit::HeldCredit;
+pub(super) use crate::consumer::feed::Until;
+use crate::consumer::feed::{BufferedFrame, Feed, Item};
+use crate::consumer::fetcher::{OpenPolicy, Stop};
+use crate::consumer::record;
 use crate::{Client, ClientError, ConsumerRecord, OffsetReset};
 
 /// The state of one partition.
@@ -37,28 +40,22 @@ pub(super) struct Slot {
     stopped: bool,
     /// Whether the partition is paused. Its fetcher stops as soon as the start offset is known.
     paused: bool,
-    /// Closed to stop the fetcher.
-    stop: Arc<Semaphore>,
+    /// Dropped to stop the fetcher.
+    fetcher: Option<Stop>,
 }
 
 /// The fetchers, buffered frames and positions of a member's partitions.
 #[derive(Debug)]
 pub(super) struct Reader {
     client: Client,
-    reset: OffsetReset,
     initial_partitions: InitialPartitions,
-    buffer_bytes: usize,
     decompressed_bytes_max: usize,
-    rack: Option<Arc<str>>,
     /// Keyed by fetcher number. Numbers are never reused, so items from a stopped fetcher are
     /// ignored.
     slots: BTreeMap<usize, Slot>,
-    next_number: usize,
-    sender: flume::Sender<(usize, Item)>,
-    items: flume::Receiver<(usize, Item)>,
-    bytes: Arc<Semaphore>,
-    /// Frames received but not needed yet. Bounded, because each frame holds its buffer permits.
-    parked: VecDeque<(usize, BufferedFrame)>,
+    /// The slot at which the last search for one with unread records has stopped.
+    unfinished: AtomicUsize,
+    feed: Feed,
     current: Option<CurrentFrame>,
     /// The slot whose records were returned last.
     last: Option<usize>,
@@ -72,15 +69,7 @@ struct CurrentFrame {
     topic: Arc<str>,
     records: vec::IntoIter<ConsumerRecord>,
     next: Offset,
-    _permits: BufferPermits,
-}
-
-/// Selects the partitions to read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Until {
-    Forever,
-    /// Only partitions that have not reached the end offset recorded when they were opened.
-    End,
+    _credit: HeldCredit,
 }
 
 impl Reader {
@@ -92,26 +81,13 @@ impl Reader {
         decompressed_bytes_max: usize,
         rack: Option<&str>,
     ) -> Result<Self, ClientError> {
-        if buffer_bytes == 0 || buffer_bytes > Semaphore::MAX_PERMITS {
-            return Err(ClientError::Options {
-                name: "buffer_bytes",
-                reason: "must be at least 1 and fit in memory".to_owned(),
-            });
-        }
-        let (sender, items) = flume::unbounded();
         Ok(Self {
+            feed: Feed::new(client.clone(), reset, rack, buffer_bytes)?,
             client,
-            reset,
             initial_partitions,
-            buffer_bytes,
             decompressed_bytes_max,
-            rack: rack.map(Arc::from),
             slots: BTreeMap::new(),
-            next_number: 0,
-            sender,
-            items,
-            bytes: Arc::new(Semaphore::new(buffer_bytes)),
-            parked: VecDeque::new(),
+            unfinished: AtomicUsize::new(0),
             current: None,
             last: None,
             decompressor: Decompressor::new(),
@@ -146,17 +122,10 @@ impl Reader {
         };
         slot.paused = true;
         if slot.open {
-            slot.stop.close();
+            slot.fetcher = None;
         }
-        self.parked
-            .retain(|(slot_number, _)| *slot_number != number);
-        if self
-            .current
-            .as_ref()
-            .is_some_and(|current| current.number == number)
-        {
-            self.current = None;
-        }
+        self.feed.forget(number);
+        self.current.take_if(|current| current.number == number);
     }
 
     /// Resumes a paused partition at its position.
@@ -183,23 +152,7 @@ impl Reader {
     }
 
     fn start_at(&mut self, partition: GroupPartition, from: OffsetSpec, committed: Option<Offset>) {
-        let number = self.next_number;
-        self.next_number += 1;
-        let stop = Arc::new(Semaphore::new(0));
-        let fetcher = Fetcher {
-            client: self.client.clone(),
-            log: partition.log,
-            index: number,
-            reset: self.reset,
-            open_policy: OpenPolicy::Retry,
-            items: self.sender.clone(),
-            bytes: Arc::clone(&self.bytes),
-            buffer_bytes: self.buffer_bytes,
-            frame_permits: Arc::new(Semaphore::new(FRAMES_PER_PARTITION)),
-            rack: self.rack.clone(),
-        };
-        let runtime = &self.client.shared().runtime;
-        runtime.spawn(fetcher.run(from, Arc::clone(&stop)));
+        let (number, stop) = self.feed.start(partition.log, from, OpenPolicy::Retry);
         let slot = Slot {
             partition,
             position: committed.unwrap_or(Offset::ZERO),
@@ -210,41 +163,29 @@ impl Reader {
             failed: false,
             stopped: false,
             paused: false,
-            stop,
+            fetcher: Some(stop),
         };
         self.slots.insert(number, slot);
     }
 
     /// Stops these partitions; no more of their records are returned.
     pub(super) fn stop(&mut self, partitions: &[GroupPartition]) {
-        let mut stopped = Vec::new();
+        let logs: BTreeSet<_> = partitions.iter().map(|it| it.log).collect();
         for (number, slot) in &mut self.slots {
-            if partitions
-                .iter()
-                .any(|partition| partition.log == slot.partition.log)
-            {
-                slot.stopped = true;
-                slot.stop.close();
-                stopped.push(*number);
+            if logs.contains(&slot.partition.log) {
+                (slot.stopped, slot.fetcher) = (true, None);
+                self.feed.forget(*number);
+                self.current.take_if(|current| current.number == *number);
             }
-        }
-        self.parked.retain(|(number, _)| !stopped.contains(number));
-        if let Some(current) = &self.current
-            && stopped.contains(&current.number)
-        {
-            self.current = None;
         }
     }
 
     /// Stops and removes these partitions.
     pub(super) fn remove(&mut self, partitions: &[GroupPartition]) {
         self.stop(partitions);
-        self.slots.retain(|_, slot| {
-            let removed = partitions
-                .iter()
-                .any(|partition| partition.log == slot.partition.log);
-            !removed
-        });
+        let logs: BTreeSet<_> = partitions.iter().map(|it| it.log).collect();
+        self.slots
+            .retain(|_, slot| !logs.contains(&slot.partition.log));
     }
 
     /// Marks all returned records as processed. Called when the application calls again.
@@ -271,9 +212,9 @@ impl Reader {
 
     /// Records these offsets as committed.
     pub(super) fn mark_committed(&mut self, offsets: &[(LogId, Offset)]) {
+        let offsets: BTreeMap<_, _> = offsets.iter().rev().copied().collect();
         for slot in self.slots.values_mut() {
-            let entry = offsets.iter().find(|(log, _)| *log == slot.partition.log);
-            if let Some((_, offset)) = entry {
+            if let Some(offset) = offsets.get(&slot.partition.log) {
                 slot.committed = Some(*offset);
             }
         }
@@ -286,7 +227,15 @@ impl Reader {
 
     /// Returns whether every partition has reached the end offset it had when it was opened.
     pub(super) fn is_at_end(&self) -> bool {
-        self.slots().all(Slot::is_at_end)
+        // Starting at the last result keeps the calls for one backlog linear in its partitions.
+        let first = self.unfinished.load(Ordering::Relaxed);
+        let mut slots = self.slots.range(first..).chain(self.slots.range(..first));
+        let unfinished = slots.find(|(_, slot)| !slot.stopped && !slot.is_at_end());
+        self.unfinished.store(
+            unfinished.map_or(0, |(number, _)| *number),
+            Ordering::Relaxed,
+        );
+        unfinished.is_none()
     }
 
     /// Returns the next record of the current frame.
@@ -311,21 +260,13 @@ impl Reader {
 
     /// Makes the next frame of a selected partition the current frame, waiting for one if needed.
     pub(super) async fn load(&mut self, until: Until) -> Result<(), ClientError> {
-        let at = self
-            .parked
-            .iter()
-            .position(|(number, _)| self.is_selected(*number, until));
-        if let Some((number, fetched)) = at.and_then(|at| self.parked.remove(at)) {
-            return self.decode(number, fetched);
-        }
-        let item = self.items.recv_async().await;
-        let (number, item) = item.map_err(|_| ClientError::Closed)?;
+        let (number, item) = self.feed.receive(until).await;
         match item {
             Item::Frame(fetched) if self.is_selected(number, until) => self.decode(number, fetched),
             Item::Frame(fetched) => {
-                let is_read = |slot: &Slot| !slot.stopped && !slot.paused;
+                let is_read = |slot: &Slot| !slot.stopped && !slot.paused && !slot.failed;
                 if self.slots.get(&number).is_some_and(is_read) {
-                    self.parked.push_back((number, fetched));
+                    self.feed.postpone(number, fetched);
                 }
                 Ok(())
             }
@@ -336,7 +277,7 @@ impl Reader {
                     slot.processed = opened.start;
                     slot.end = opened.high_watermark;
                     if slot.paused {
-                        slot.stop.close();
+                        slot.fetcher = None;
                     }
                 }
                 Ok(())
@@ -345,7 +286,7 @@ impl Reader {
             Item::Failed(error) => match self.slots.get_mut(&number) {
                 Some(slot) if !slot.stopped => {
                     slot.failed = true;
-                    Err(error)
+                    Err(*error)
                 }
                 _ => Ok(()),
             },
@@ -387,7 +328,7 @@ impl Reader {
             topic: Arc::clone(&slot.partition.topic),
             records: records.into_iter(),
             next,
-            _permits: fetched.permits,
+            _credit: fetched.credit,
         });
         Ok(())
     }
@@ -396,11 +337,5 @@ impl Reader {
 impl Slot {
     fn is_at_end(&self) -> bool {
         self.failed || self.paused || (self.open && self.position >= self.end)
-    }
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        self.slots.values().for_each(|slot| slot.stop.close());
     }
 }

@@ -5,11 +5,15 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use millrace_model::batch::BuildError;
 use millrace_model::{
-    BatchBuilder, BatchSpec, Compression, ErrorCode, FRAME_HEADER_LEN, LogId, ProducerStamp,
+    BatchBuilder, BatchSpec, Compression, ErrorCode, FRAME_ALIGN, FRAME_HEADER_LEN, LogId,
+    ProducerStamp,
 };
 
 use super::inbox::{OpenBatch, Reservation};
 use super::record::Completion;
+
+/// Short frames share an allocation of this size, which each of them keeps alive.
+const BUFFER_LEN: usize = 16 << 10;
 
 /// A batch that is waiting to be sent or acknowledged.
 #[derive(Debug)]
@@ -62,11 +66,15 @@ impl Batch {
         log: LogId,
         compression: Compression,
         level: Option<i32>,
+        out: &mut BytesMut,
     ) -> Result<(Bytes, Option<BatchBuilder>), BuildError> {
         let producer = self.stamp;
         match &mut self.content {
             Content::Records(builder) => {
-                let mut out = BytesMut::with_capacity(FRAME_HEADER_LEN + builder.len());
+                let len = FRAME_HEADER_LEN + builder.len() + FRAME_ALIGN;
+                if !out.try_reclaim(len) {
+                    *out = BytesMut::with_capacity(len.max(BUFFER_LEN));
+                }
                 builder.build_frame(
                     log,
                     &BatchSpec {
@@ -74,9 +82,9 @@ impl Batch {
                         level,
                         producer,
                     },
-                    &mut out,
+                    out,
                 )?;
-                let (builder, frame) = (std::mem::take(builder), out.freeze());
+                let (builder, frame) = (std::mem::take(builder), out.split().freeze());
                 self.content = Content::Frame(frame.clone(), producer);
                 Ok((frame, Some(builder)))
             }
@@ -150,11 +158,19 @@ mod tests {
         let log = LogId::default();
         let (mut patched, mut fresh) = (batch(), batch());
         patched.stamp = Some(stamp(1, 2));
-        patched.frame(log, Compression::None, None).unwrap();
+        patched
+            .frame(log, Compression::None, None, &mut BytesMut::new())
+            .unwrap();
         patched.stamp = Some(stamp(77, 5));
         fresh.stamp = Some(stamp(77, 5));
-        let patched = patched.frame(log, Compression::None, None).unwrap().0;
-        let fresh = fresh.frame(log, Compression::None, None).unwrap().0;
+        let patched = patched
+            .frame(log, Compression::None, None, &mut BytesMut::new())
+            .unwrap()
+            .0;
+        let fresh = fresh
+            .frame(log, Compression::None, None, &mut BytesMut::new())
+            .unwrap()
+            .0;
         assert_eq!(patched, fresh);
         let frame = Frame::check_stored(&patched, log.checksum_seed()).unwrap();
         assert_eq!(frame.batch().producer(), Some(stamp(77, 5)));

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_model::{BatchBuilder, Header, PartitionId, Timestamp};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use super::record::{BatchResult, Completion};
 use super::writer::TransactionState;
 use super::{Delivery, ProducerRecord};
+use crate::channels::Route;
 use crate::{ClientError, ErrorCode};
 
 /// A batch's share of the producer's buffer, released on drop.
@@ -17,12 +18,6 @@ use crate::{ClientError, ErrorCode};
 pub(super) struct Reservation {
     pub(super) buffer: Arc<Semaphore>,
     pub(super) bytes: usize,
-}
-
-impl Reservation {
-    fn merge(&mut self, mut other: Self) {
-        self.bytes += std::mem::take(&mut other.bytes);
-    }
 }
 
 impl Drop for Reservation {
@@ -56,7 +51,10 @@ pub(super) type Receipt = oneshot::Sender<()>;
 /// The records of one partition that the pump has not taken yet.
 #[derive(Debug)]
 pub(super) struct Inbox {
+    /// The pump's place in its session, if it has one.
+    pub(super) route: Option<Route>,
     limits: BatchLimits,
+    buffer: Arc<Semaphore>,
     /// The transaction state, for a transactional producer.
     transaction: Option<Arc<TransactionState>>,
     open: Option<OpenBatch>,
@@ -67,6 +65,8 @@ pub(super) struct Inbox {
     flush: bool,
     /// Whether the inbox accepts no more records.
     ended: bool,
+    /// Whether the pump is gone.
+    is_abandoned: bool,
     receipts: Vec<Receipt>,
     spare: Option<BatchBuilder>,
 }
@@ -76,20 +76,27 @@ pub(super) struct AppendOutcome {
     pub(super) delivery: Delivery,
     /// A batch was closed because it was full.
     pub(super) closed: bool,
-    /// Whether the pump must be woken.
-    pub(super) wake: bool,
+    /// The record is the first of the open batch.
+    pub(super) started: bool,
 }
 
 impl Inbox {
-    pub(super) fn new(limits: BatchLimits, transaction: Option<Arc<TransactionState>>) -> Self {
+    pub(super) fn new(
+        limits: BatchLimits,
+        buffer: Arc<Semaphore>,
+        transaction: Option<Arc<TransactionState>>,
+    ) -> Self {
         Self {
+            route: None,
             limits,
+            buffer,
             transaction,
             open: None,
             closed: VecDeque::new(),
             pending_results: VecDeque::new(),
             flush: false,
             ended: false,
+            is_abandoned: false,
             receipts: Vec::new(),
             spare: None,
         }
@@ -102,32 +109,25 @@ impl Inbox {
         partition: PartitionId,
         record: &ProducerRecord,
         timestamp: Timestamp,
-        reservation: Reservation,
+        permit: SemaphorePermit<'_>,
     ) -> Result<AppendOutcome, ClientError> {
         if self.ended {
             return Err(ClientError::Closed);
         }
-        let mut closed = false;
-        if let Some(open) = &self.open
-            && open.builder.len() + record.len_bound() > self.limits.batch_bytes
-        {
-            self.closed.extend(self.open.take());
-            closed = true;
+        let limit = self.limits.batch_bytes;
+        let full = self
+            .open
+            .take_if(|open| open.builder.len() + permit.num_permits() > limit);
+        let (mut closed, started) = (full.is_some(), self.open.is_none());
+        self.closed.extend(full);
+        if started {
+            self.open = Some(self.start(now));
         }
-        let wake = self.open.is_none();
-        let mut batch = match self.open.take() {
-            Some(open) => open,
-            None => self.start(now),
-        };
-        let appended = append(
-            &mut batch.builder,
-            record,
-            timestamp,
-            self.limits.max_message_bytes,
-        );
-        if let Err(error) = appended {
+        let batch = self.open.as_mut().expect("a batch was just started");
+        let max_message_bytes = self.limits.max_message_bytes;
+        if let Err(error) = append(&mut batch.builder, record, timestamp, max_message_bytes) {
             // Only a new batch can be too small for a record.
-            self.open = (!batch.builder.is_empty()).then_some(batch);
+            self.open.take_if(|open| open.builder.is_empty());
             return Err(error);
         }
         let delivery = Delivery {
@@ -137,20 +137,20 @@ impl Inbox {
             timestamp,
             waker: None,
         };
-        match &mut batch.reservation {
-            Some(existing) => existing.merge(reservation),
-            None => batch.reservation = Some(reservation),
-        }
-        if batch.builder.len() >= self.limits.batch_bytes {
-            self.closed.push_back(batch);
+        let reservation = batch.reservation.get_or_insert_with(|| Reservation {
+            buffer: Arc::clone(&self.buffer),
+            bytes: 0,
+        });
+        reservation.bytes += permit.num_permits();
+        permit.forget();
+        if batch.builder.len() >= limit {
+            self.closed.extend(self.open.take());
             closed = true;
-        } else {
-            self.open = Some(batch);
         }
         Ok(AppendOutcome {
             delivery,
             closed,
-            wake: wake || closed,
+            started,
         })
     }
 
@@ -186,17 +186,22 @@ impl Inbox {
         since.checked_add(wait)
     }
 
-    /// Marks the open batch for sending and returns the results of the pending batches.
-    pub(super) fn flush(&mut self) -> Vec<BatchResult> {
+    /// Adds the results of the pending batches to `results`. Returns whether there is an open batch,
+    /// which is then due.
+    pub(super) fn flush(&mut self, results: &mut Vec<BatchResult>) -> bool {
+        let pending = self.pending_results.iter().filter(|it| !it.is_complete());
+        results.extend(pending.cloned());
         self.flush = self.open.is_some();
-        self.pending_results.iter().cloned().collect()
+        self.flush
     }
 
     /// Returns a channel that closes once the broker has read all current records. Used without
     /// acknowledgements, where deliveries complete earlier.
     pub(super) fn request_receipt(&mut self) -> oneshot::Receiver<()> {
         let (receipt, read) = oneshot::channel();
-        self.receipts.push(receipt);
+        if !self.is_abandoned {
+            self.receipts.push(receipt);
+        }
         read
     }
 
@@ -215,6 +220,13 @@ impl Inbox {
         self.ended = true;
     }
 
+    /// Ends the inbox, and returns its contents, which fail when they are dropped.
+    pub(super) fn abandon(&mut self) -> (VecDeque<OpenBatch>, Vec<Receipt>) {
+        (self.ended, self.is_abandoned) = (true, true);
+        self.closed.extend(self.open.take());
+        (std::mem::take(&mut self.closed), self.take_receipts())
+    }
+
     /// Returns whether the inbox has ended and is empty.
     pub(super) fn is_done(&self) -> bool {
         self.ended && self.open.is_none() && self.closed.is_empty()
@@ -227,12 +239,11 @@ impl Inbox {
 
     fn start(&mut self, now: Instant) -> OpenBatch {
         self.flush = false;
-        let completion = Completion::for_transaction(self.transaction.clone());
-        while self
-            .pending_results
-            .pop_front_if(|result| result.is_complete())
-            .is_some()
-        {}
+        let mut reusable = None;
+        while let Some(result) = self.pending_results.pop_front_if(|it| it.is_complete()) {
+            reusable = reusable.or_else(|| result.into_reusable());
+        }
+        let completion = Completion::new(reusable.unwrap_or_default(), self.transaction.clone());
         self.pending_results.push_back(completion.batch_result());
         let mut builder = self.spare.take().unwrap_or_default();
         builder.set_in_transaction(self.transaction.is_some());

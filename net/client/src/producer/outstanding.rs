@@ -1,19 +1,23 @@
-//! Tracks the partition tasks of all of a client's producers, including dropped ones, so that
+//! Tracks the partitions of all of a client's producers, including dropped ones, so that
 //! closing the client can wait for them.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use super::pump::Mailbox;
+use super::mailbox::Mailbox;
 
-/// The mailboxes of all partition tasks of a client.
+/// The mailboxes of all partitions of a client.
 #[derive(Debug, Default)]
 pub(crate) struct Outstanding(Mutex<Vec<Weak<Mailbox>>>);
 
 impl Outstanding {
-    /// Registers a partition's task.
+    /// Registers a partition.
     pub(super) fn add(&self, mailbox: &Arc<Mailbox>) {
         let mut mailboxes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        mailboxes.retain(|mailbox| mailbox.strong_count() > 0);
+        if mailboxes.len() == mailboxes.capacity() {
+            mailboxes.retain(|mailbox| mailbox.strong_count() > 0);
+            let live = mailboxes.len();
+            mailboxes.reserve(live);
+        }
         mailboxes.push(Arc::downgrade(mailbox));
     }
 

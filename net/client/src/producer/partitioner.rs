@@ -1,6 +1,12 @@
 //! Partition selection for records without an explicit partition.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use millrace_model::PartitionId;
+
+use super::ProducerRecord;
+use crate::Client;
 
 /// The strategy for records without an explicit partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -11,6 +17,54 @@ pub enum Partitioner {
     KeyHash,
     /// Use one partition until its batch is closed, then the next (KIP-480). Keys are ignored.
     Sticky,
+}
+
+type Choose = dyn Fn(&str, &ProducerRecord, u32) -> Option<PartitionId> + Send + Sync;
+
+/// The function of [`Client::with_partitioner`].
+#[derive(Clone)]
+pub(crate) struct CustomPartitioner(Arc<Choose>);
+
+impl Client {
+    /// Returns a clone whose producers call `choose` for each record without an explicit partition,
+    /// with its topic and the topic's current partition count. If that returns `None`, the producer's
+    /// [`Partitioner`] decides. A partition that does not exist makes `send` fail.
+    ///
+    /// ```no_run
+    /// # use millrace_client::{Client, PartitionId};
+    /// # fn partition(client: Client) -> Client {
+    /// client.with_partitioner(|_topic, record, partitions| {
+    ///     let tenant = *record.key.as_ref()?.first()?;
+    ///     Some(PartitionId(u32::from(tenant) % partitions))
+    /// })
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_partitioner(
+        &self,
+        choose: impl Fn(&str, &ProducerRecord, u32) -> Option<PartitionId> + Send + Sync + 'static,
+    ) -> Self {
+        let mut client = self.clone();
+        client.partitioner = Some(CustomPartitioner(Arc::new(choose)));
+        client
+    }
+}
+
+impl CustomPartitioner {
+    pub(super) fn choose(
+        &self,
+        topic: &str,
+        record: &ProducerRecord,
+        partitions: u32,
+    ) -> Option<PartitionId> {
+        self.0(topic, record, partitions)
+    }
+}
+
+impl std::fmt::Debug for CustomPartitioner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("CustomPartitioner")
+    }
 }
 
 /// The current partition of the sticky partitioner.

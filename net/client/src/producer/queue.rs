@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use millrace_model::{
     BatchBuilder, Compression, ErrorCode, LogId, ProducerEpoch, ProducerId, ProducerStamp,
     Sequence, Timestamp,
@@ -115,8 +115,8 @@ impl Queue {
         self.waiting.push_back(Batch::new(batch, deadline));
     }
 
-    /// Returns the next action. A returned frame is considered sent.
-    pub(super) fn next(&mut self, now: Instant) -> Next {
+    /// Returns the next action. A returned frame is considered sent, and may be cut from `buffer`.
+    pub(super) fn next(&mut self, now: Instant, buffer: &mut BytesMut) -> Next {
         if let Some(transaction) = &self.options.transaction {
             if self.gap {
                 self.fail(&ClientError::Broker {
@@ -147,7 +147,7 @@ impl Queue {
         if self.in_flight.len() >= self.options.max_in_flight {
             return Next::Wait(None);
         }
-        self.send_front()
+        self.send_front(buffer)
     }
 
     /// Resets the sequence numbers once the outcome of every sent batch is known. Returns false if
@@ -165,7 +165,7 @@ impl Queue {
         true
     }
 
-    fn send_front(&mut self) -> Next {
+    fn send_front(&mut self, buffer: &mut BytesMut) -> Next {
         loop {
             let Some(mut batch) = self.waiting.pop_front() else {
                 return Next::Wait(None);
@@ -189,7 +189,7 @@ impl Queue {
                 compression_level,
                 ..
             } = self.options;
-            match batch.frame(log, compression, compression_level) {
+            match batch.frame(log, compression, compression_level, buffer) {
                 Ok((frame, builder)) => {
                     self.spare = builder.or(self.spare.take());
                     self.in_flight.push_back(batch);
@@ -214,7 +214,7 @@ impl Queue {
         self.next_sequence = Sequence(0);
     }
 
-    /// Records that the transport has accepted the whole frame last returned by [`Queue::next`].
+    /// Records that the frame last returned by [`Queue::next`] has been passed to the transport.
     /// Without acknowledgements, this completes the batch.
     pub(super) fn record_written(&mut self) {
         if self.options.acks == Acks::None {
@@ -430,9 +430,13 @@ impl Queue {
         self.spare.take()
     }
 
-    /// Returns whether any batch is in flight.
-    pub(super) fn has_in_flight(&self) -> bool {
-        !self.in_flight.is_empty()
+    pub(super) fn options(&self) -> &QueueOptions {
+        &self.options
+    }
+
+    /// Returns whether any batch waits to be sent.
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.waiting.is_empty() || !self.rejected.is_empty()
     }
 
     /// Returns whether the queue is empty.

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use millrace_model::batch::BATCH_HEADER_LEN;
 use millrace_model::{
     BatchBuilder, Compression, ErrorCode, FRAME_HEADER_LEN, Frame, LogId, Offset, ProducerEpoch,
@@ -149,7 +149,7 @@ impl History {
     }
 
     fn send(&mut self) {
-        match self.queue.next(self.now) {
+        match self.queue.next(self.now, &mut BytesMut::new()) {
             Next::Send(frame) => self.frames_in_flight.push_back(frame),
             Next::InitProducerId => {
                 self.producers += 1;
@@ -259,11 +259,13 @@ fn a_rejected_batch_backs_off_before_retry() {
     let rejection = Ack::refused(ErrorCode::ThrottlingQuotaExceeded, Offset(0));
     history.queue.handle_ack(start, &rejection).unwrap();
     assert_eq!(
-        history.queue.next(start),
+        history.queue.next(start, &mut BytesMut::new()),
         Next::Wait(Some(start + RETRY_BACKOFF))
     );
     assert!(matches!(
-        history.queue.next(start + RETRY_BACKOFF),
+        history
+            .queue
+            .next(start + RETRY_BACKOFF, &mut BytesMut::new()),
         Next::Send(_)
     ));
     assert_eq!(result(outcome), None);
@@ -281,7 +283,10 @@ fn batches_for_another_broker_are_redirected_at_once() {
     history.queue.handle_ack(now, &rejection).unwrap();
     let error = ClientError::Protocol("the stream is left".to_owned());
     history.queue.stream_broken(now, &error);
-    assert!(matches!(history.queue.next(now), Next::Send(_)));
+    assert!(matches!(
+        history.queue.next(now, &mut BytesMut::new()),
+        Next::Send(_)
+    ));
     assert_eq!(result(outcome), None);
 }
 
@@ -293,5 +298,8 @@ fn an_unexpected_acknowledgement_is_an_error() {
         history.queue.handle_ack(history.now, &ack),
         Err(ClientError::Protocol(_))
     ));
-    assert_eq!(history.queue.next(history.now), Next::Wait(None));
+    assert_eq!(
+        history.queue.next(history.now, &mut BytesMut::new()),
+        Next::Wait(None)
+    );
 }

@@ -186,6 +186,8 @@ pub(super) struct BatchResult(Arc<Mutex<BatchResultState>>);
 #[derive(Debug, Default)]
 struct BatchResultState {
     result: Option<Result<BatchPosition, ClientError>>,
+    /// The first waker, which needs no allocation, and the others.
+    first_waker: Option<Waker>,
     wakers: Vec<Waker>,
 }
 
@@ -203,11 +205,14 @@ impl BatchResult {
         if let Some(result) = &state.result {
             return Poll::Ready(result.clone());
         }
-        match slot {
-            Some(at) => state.wakers[*at].clone_from(cx.waker()),
+        match *slot {
+            Some(0) | None if slot.is_some() || state.first_waker.is_none() => {
+                (*slot, state.first_waker) = (Some(0), Some(cx.waker().clone()));
+            }
+            Some(at) => state.wakers[at - 1].clone_from(cx.waker()),
             None => {
-                *slot = Some(state.wakers.len());
                 state.wakers.push(cx.waker().clone());
+                *slot = Some(state.wakers.len());
             }
         }
         Poll::Pending
@@ -215,6 +220,12 @@ impl BatchResult {
 
     pub(super) fn is_complete(&self) -> bool {
         self.lock().result.is_some()
+    }
+
+    /// Returns the allocation for another batch, if nothing else refers to it.
+    pub(super) fn into_reusable(mut self) -> Option<Self> {
+        Arc::get_mut(&mut self.0)?.get_mut().ok()?.result = None;
+        Some(self)
     }
 
     /// Waits until the batch has succeeded or failed.
@@ -230,9 +241,10 @@ impl BatchResult {
                 return;
             }
             state.result = Some(result);
-            std::mem::take(&mut state.wakers)
+            let others = std::mem::take(&mut state.wakers);
+            state.first_waker.take().into_iter().chain(others)
         };
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.for_each(Waker::wake);
     }
 }
 
@@ -245,9 +257,9 @@ pub(super) struct Completion {
 }
 
 impl Completion {
-    pub(super) fn for_transaction(transaction: Option<Arc<TransactionState>>) -> Self {
+    pub(super) fn new(result: BatchResult, transaction: Option<Arc<TransactionState>>) -> Self {
         Self {
-            result: BatchResult::default(),
+            result,
             transaction,
         }
     }
@@ -259,8 +271,8 @@ impl Completion {
     /// Sets the result. Only the first call takes effect.
     pub(super) fn complete(&self, result: Result<BatchPosition, ClientError>) {
         // Fail the transaction before any waiter sees the result.
-        if let (Some(transaction), Err(error), false) =
-            (&self.transaction, &result, self.result.is_complete())
+        if let (Some(transaction), Err(error)) = (&self.transaction, &result)
+            && !self.result.is_complete()
         {
             transaction.fail(error.clone());
         }

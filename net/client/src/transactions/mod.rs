@@ -18,7 +18,6 @@ mod ending;
 mod error;
 mod requests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +29,8 @@ use self::requests::next_producer;
 use crate::producer::TransactionState;
 use crate::runtime::block_until;
 use crate::{
-    Client, ClientError, Delivery, GroupConsumer, Producer, ProducerOptions, ProducerRecord,
+    Client, ClientError, Delivery, GroupConsumer, MultiTopicProducer, ProducerOptions,
+    ProducerRecord,
 };
 
 /// Kafka's `transaction.timeout.ms`.
@@ -80,8 +80,8 @@ pub struct TransactionalProducer {
     client: Client,
     options: TransactionalOptions,
     state: Arc<TransactionState>,
-    /// One producer per topic, reused after a commit.
-    producers: BTreeMap<String, Producer>,
+    /// Sends the records. It is reused after a commit.
+    records: Option<MultiTopicProducer>,
     /// The previous transaction, until its outcome is known.
     pending_end: Option<PendingEnd>,
     /// The error that made this producer unusable.
@@ -110,7 +110,7 @@ impl Client {
             client: self.clone(),
             state: Arc::new(TransactionState::new(id, producer)),
             options,
-            producers: BTreeMap::new(),
+            records: None,
             pending_end: None,
             fatal_error: None,
         })
@@ -133,9 +133,7 @@ impl TransactionalProducer {
     /// Starts ending the current transaction. This continues even if it is not awaited.
     fn end(&mut self, commit: bool) {
         if !commit {
-            // Their queued records belong to the aborted transaction.
-            let producers = std::mem::take(&mut self.producers);
-            producers.into_values().for_each(Producer::abandon);
+            self.abandon_records();
         }
         if self.state.is_used() {
             self.pending_end = Some(PendingEnd::spawn(&self.client, &self.state, commit));
@@ -155,8 +153,7 @@ impl TransactionalProducer {
                 Err(error) => self.fatal_error = Some(error),
             }
             if !is_committed {
-                let producers = std::mem::take(&mut self.producers);
-                producers.into_values().for_each(Producer::abandon);
+                self.abandon_records();
                 self.renew();
             }
             if let (None, Some(cause)) = (&self.fatal_error, ended.cause) {
@@ -176,19 +173,31 @@ impl TransactionalProducer {
         self.state = Arc::new(TransactionState::new(id, producer));
     }
 
-    async fn producer_of(&mut self, topic: &str) -> Result<&Producer, ClientError> {
-        if !self.producers.contains_key(topic) {
-            let options = ProducerOptions {
-                topic: topic.to_owned(),
-                acks: Acks::All,
-                idempotent: true,
-                ..self.options.records.clone()
-            };
-            let (client, state) = (self.client.clone(), Arc::clone(&self.state));
-            let producer = Producer::open_in_transactions(client, options, state).await?;
-            self.producers.insert(topic.to_owned(), producer);
+    /// Discards the queued records, which belong to an aborted transaction.
+    fn abandon_records(&mut self) {
+        if let Some(records) = self.records.take() {
+            records.abandon();
         }
-        Ok(&self.producers[topic])
+    }
+
+    fn records(&mut self) -> Result<&MultiTopicProducer, ClientError> {
+        let records = match self.records.take() {
+            Some(records) => records,
+            None => {
+                let options = self
+                    .options
+                    .records
+                    .clone()
+                    .acks(Acks::All)
+                    .idempotent(true);
+                MultiTopicProducer::new(
+                    self.client.clone(),
+                    options,
+                    Some(Arc::clone(&self.state)),
+                )?
+            }
+        };
+        Ok(self.records.insert(records))
     }
 }
 
@@ -213,7 +222,7 @@ impl Transaction<'_> {
     /// [`Transaction::commit`] waits for all records.
     ///
     /// # Errors
-    /// The errors of [`Producer::send`], and `UNKNOWN_TOPIC_OR_PARTITION`. The failed record is not
+    /// The errors of [`crate::Producer::send`], and `UNKNOWN_TOPIC_OR_PARTITION`. The failed record is not
     /// part of the transaction; the other records still are.
     pub async fn send(
         &mut self,
@@ -221,9 +230,10 @@ impl Transaction<'_> {
         record: ProducerRecord,
     ) -> Result<Delivery, ClientError> {
         let state = Arc::clone(&self.producer.state);
-        let producer = self.producer.producer_of(topic).await?;
+        let records = self.producer.records()?;
+        records.prepare(topic).await?;
         state.mark_used();
-        producer.send(record).await
+        records.send(topic, record).await
     }
 
     /// Commits a group member's positions as part of the transaction. All records it has returned
@@ -256,8 +266,8 @@ impl Transaction<'_> {
     /// # Errors
     /// [`TransactionError`], which gives the outcome and how to recover.
     pub async fn commit(mut self) -> Result<(), TransactionError> {
-        for producer in self.producer.producers.values() {
-            producer.flush().await;
+        if let Some(records) = &self.producer.records {
+            records.flush().await;
         }
         let failure = self.producer.state.failure();
         self.is_ending = true;

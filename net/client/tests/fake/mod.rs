@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 #![allow(dead_code, reason = "shared by tests that use parts of it")]
 
+mod channels;
 mod group;
 
 use std::collections::{HashMap, VecDeque};
@@ -18,9 +19,10 @@ use millrace_model::{
     TopicId,
 };
 use millrace_wire::{
-    Ack, Acks, ConsumeOpen, ConsumeOpened, FrameReader, Message, MessageReader, Metadata,
-    OffsetSpec, PartitionLeader, PartitionState, ProduceOpen, ProduceOpened, Request, Response,
-    StreamKind, Topic, WireError, encode, reset_code,
+    Ack, Acks, ConsumeChannelsOpen, ConsumeOpen, ConsumeOpened, FrameReader, Message,
+    MessageReader, Metadata, OffsetSpec, PartitionLeader, PartitionState, ProduceChannelsOpen,
+    ProduceOpen, ProduceOpened, Request, Response, StreamKind, Topic, WireError, encode,
+    reset_code,
 };
 use quinn::{Connection, Endpoint, RecvStream, SendStream, VarInt};
 use tokio::sync::Notify;
@@ -35,6 +37,24 @@ const LEADER: PartitionLeader = PartitionLeader {
     broker: Some(BrokerId(1)),
     epoch: LeaderEpoch(1),
 };
+
+const OPENED: ProduceOpened = ProduceOpened {
+    max_message_bytes: MAX_MESSAGE_BYTES,
+    on_owning_shard: true,
+};
+
+thread_local! {
+    /// Whether the brokers that this thread starts are of a release without channels.
+    pub(crate) static LACKS_CHANNELS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// The reaction to a frame.
+enum Answer {
+    Ack(Ack),
+    Reset(ErrorCode),
+    Hang,
+    Disconnect,
+}
 
 /// The fault to apply to the next frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +90,9 @@ pub(crate) struct State {
     pub(crate) cut_consumers_after: Option<usize>,
     /// The number of streams to reject like a leader that has not learned of the partition yet.
     pub(crate) unknown_partition_errors: u32,
+    /// The kinds of all streams, in order of arrival.
+    pub(crate) streams: Vec<StreamKind>,
+    lacks_channels: bool,
     pub(crate) log_start: u64,
     pub(crate) group: FakeGroup,
 }
@@ -125,6 +148,7 @@ impl FakeBroker {
         let endpoint = Endpoint::server(config, address).unwrap();
         let state = State {
             partitions,
+            lacks_channels: LACKS_CHANNELS.get(),
             ..State::default()
         };
         let broker = Self {
@@ -227,10 +251,25 @@ impl Server {
             send.finish().ok()?;
             return Some(());
         }
-        if kind != StreamKind::Control && self.take_unknown_partition_error() {
-            return reject(&mut send, ErrorCode::UnknownTopicOrPartition).await;
-        }
+        let lacks_channels = {
+            let mut state = self.state.lock().unwrap();
+            state.streams.push(kind);
+            state.lacks_channels
+        };
         match kind {
+            StreamKind::ProduceChannels | StreamKind::ConsumeChannels if lacks_channels => {
+                reject(&mut send, ErrorCode::InvalidRequest).await
+            }
+            StreamKind::ProduceChannels => {
+                let open: ProduceChannelsOpen = message(&mut reader, &mut recv).await?;
+                self.channels(connection, Some(open.acks), reader.into_rest(), send, recv)
+                    .await
+            }
+            StreamKind::ConsumeChannels => {
+                let _: ConsumeChannelsOpen = message(&mut reader, &mut recv).await?;
+                self.channels(connection, None, reader.into_rest(), send, recv)
+                    .await
+            }
             StreamKind::Control => {
                 let request = message(&mut reader, &mut recv).await?;
                 let response = encode(kind, &self.respond(request)).unwrap();
@@ -239,14 +278,10 @@ impl Server {
             }
             StreamKind::Produce => {
                 let open: ProduceOpen = message(&mut reader, &mut recv).await?;
-                if open.log.topic != log(0).topic {
-                    return reject(&mut send, ErrorCode::UnknownTopicId).await;
+                if let Err(code) = self.open_produce(open.log) {
+                    return reject(&mut send, code).await;
                 }
-                let opened = ProduceOpened {
-                    max_message_bytes: MAX_MESSAGE_BYTES,
-                    on_owning_shard: true,
-                };
-                send.write_chunk(encode(kind, &opened).unwrap())
+                send.write_chunk(encode(kind, &OPENED).unwrap())
                     .await
                     .ok()?;
                 let seed = open.log.checksum_seed();
@@ -271,9 +306,35 @@ impl Server {
         }
     }
 
-    fn take_unknown_partition_error(&self) -> bool {
+    fn open_produce(&self, log: LogId) -> Result<(), ErrorCode> {
         let errors = &mut self.state.lock().unwrap().unknown_partition_errors;
-        std::mem::replace(errors, errors.saturating_sub(1)) > 0
+        if std::mem::replace(errors, errors.saturating_sub(1)) > 0 {
+            return Err(ErrorCode::UnknownTopicOrPartition);
+        }
+        match log.topic == self::log(0).topic {
+            true => Ok(()),
+            false => Err(ErrorCode::UnknownTopicId),
+        }
+    }
+
+    fn open_consume(&self, open: ConsumeOpen) -> Result<ConsumeOpened, ErrorCode> {
+        self.open_produce(open.log)?;
+        let state = self.state.lock().unwrap();
+        let end = state.ends.get(&open.log.partition.0).copied().unwrap_or(0);
+        let start = match open.from {
+            OffsetSpec::At(at) => at.0,
+            OffsetSpec::Latest => end,
+            OffsetSpec::Earliest | OffsetSpec::Timestamp(_) => state.log_start,
+        };
+        if start < state.log_start || start > end {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        Ok(ConsumeOpened {
+            start: Offset(start),
+            log_start: Offset(state.log_start),
+            high_watermark: Offset(end),
+            on_owning_shard: true,
+        })
     }
 
     fn respond(&self, request: Request) -> Response {
@@ -348,51 +409,34 @@ impl Server {
                 }
                 frames.push(recv.read_chunk(1 << 16, true).await.ok()??.bytes);
             };
-            let fault = self
-                .state
-                .lock()
-                .unwrap()
-                .faults
-                .pop_front()
-                .unwrap_or(Fault::None);
-            let ack = match fault {
-                Fault::Reject(code) => {
-                    self.record(log, &frame);
-                    Ack::refused(code, Offset(0))
-                }
-                Fault::LoseFrame => {
-                    self.record(log, &frame);
-                    connection.close(VarInt::from_u32(0), b"");
-                    return None;
-                }
-                Fault::Reset(code) => {
-                    self.record(log, &frame);
-                    send.reset(VarInt::from_u32(reset_code(code))).unwrap();
-                    return None;
-                }
-                Fault::Hang => std::future::pending().await,
-                Fault::None | Fault::LoseAck => {
-                    self.record(log, &frame);
-                    self.append(log, frame)
-                }
-            };
-            if fault == Fault::LoseAck {
-                connection.close(VarInt::from_u32(0), b"");
-                return None;
-            }
-            if acks != Acks::None {
-                send.write_all(&ack.to_bytes()).await.ok()?;
+            match self.answer(&connection, log, frame) {
+                Answer::Ack(_) if acks == Acks::None => {}
+                Answer::Ack(ack) => send.write_all(&ack.to_bytes()).await.ok()?,
+                Answer::Reset(code) => return send.reset(VarInt::from_u32(reset_code(code))).ok(),
+                Answer::Hang => std::future::pending().await,
+                Answer::Disconnect => return None,
             }
         }
     }
 
-    fn record(&self, log: LogId, frame: &[u8]) {
-        let frame = millrace_model::Frame::check_stored(frame, log.checksum_seed()).unwrap();
-        self.state
-            .lock()
-            .unwrap()
-            .stamps
-            .push(frame.batch().producer());
+    /// Stores a frame, or applies the next fault to it.
+    fn answer(&self, connection: &Connection, log: LogId, frame: Vec<u8>) -> Answer {
+        let fault = {
+            let mut state = self.state.lock().unwrap();
+            let stored = millrace_model::Frame::check_stored(&frame, log.checksum_seed()).unwrap();
+            state.stamps.push(stored.batch().producer());
+            state.faults.pop_front().unwrap_or(Fault::None)
+        };
+        match fault {
+            Fault::None => return Answer::Ack(self.append(log, frame)),
+            Fault::Reject(code) => return Answer::Ack(Ack::refused(code, Offset(0))),
+            Fault::Reset(code) => return Answer::Reset(code),
+            Fault::Hang => return Answer::Hang,
+            Fault::LoseAck => _ = self.append(log, frame),
+            Fault::LoseFrame => {}
+        }
+        connection.close(VarInt::from_u32(0), b"");
+        Answer::Disconnect
     }
 
     /// Appends a frame as a broker does, remembering one sequence number per producer.
@@ -429,30 +473,14 @@ impl Server {
     }
 
     async fn consume(self, open: ConsumeOpen, mut send: SendStream) -> Option<()> {
-        let partition = open.log.partition.0;
-        let (start, end, log_start) = {
-            let state = self.state.lock().unwrap();
-            let end = state.ends.get(&partition).copied().unwrap_or(0);
-            let start = match open.from {
-                OffsetSpec::At(at) => at.0,
-                OffsetSpec::Latest => end,
-                OffsetSpec::Earliest | OffsetSpec::Timestamp(_) => state.log_start,
-            };
-            (start, end, state.log_start)
-        };
-        if start < log_start || start > end {
-            return reject(&mut send, ErrorCode::OffsetOutOfRange).await;
-        }
-        let opened = ConsumeOpened {
-            start: Offset(start),
-            log_start: Offset(log_start),
-            high_watermark: Offset(end),
-            on_owning_shard: true,
+        let opened = match self.open_consume(open) {
+            Ok(opened) => opened,
+            Err(code) => return reject(&mut send, code).await,
         };
         send.write_chunk(encode(StreamKind::Consume, &opened).unwrap())
             .await
             .ok()?;
-        let mut next = start;
+        let mut next = opened.start.0;
         loop {
             let changed = self.changed.notified();
             let frame = self.frame_at(open.log, next);
@@ -460,21 +488,7 @@ impl Server {
                 changed.await;
                 continue;
             };
-            let cut = {
-                let mut state = self.state.lock().unwrap();
-                match state.cut_consumers_after {
-                    Some(0) => {
-                        state.cut_consumers_after = None;
-                        true
-                    }
-                    Some(remaining) => {
-                        state.cut_consumers_after = Some(remaining - 1);
-                        false
-                    }
-                    None => false,
-                }
-            };
-            if cut {
+            if self.take_cut() {
                 // In the middle of a frame.
                 send.write_all(&frame[..frame.len() / 2]).await.ok()?;
                 send.reset(VarInt::from_u32(0)).unwrap();
@@ -483,6 +497,12 @@ impl Server {
             send.write_chunk(Bytes::from(frame)).await.ok()?;
             next = after;
         }
+    }
+
+    /// Returns whether a consumer is cut instead of receiving its next frame.
+    fn take_cut(&self) -> bool {
+        let remaining = &mut self.state.lock().unwrap().cut_consumers_after;
+        std::mem::replace(remaining, remaining.and_then(|it| it.checked_sub(1))) == Some(0)
     }
 
     fn frame_at(&self, log: LogId, offset: u64) -> Option<(Vec<u8>, u64)> {

@@ -1,0 +1,437 @@
+//! The task that sends a producer's batches to one broker shard, and reads their acknowledgements.
+//!
+//! Full and flushed batches are sent at once, and open ones in [rounds](super::rounds). Each partition
+//! has its own credit, limit of batches in flight and retries, so a slow one delays no other.
+//!
+//! **Invariant:** the work of a poll depends only on the partitions that have an event or a deadline.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use bytes::BytesMut;
+use millrace_wire::{Acks, ChannelId, ChannelRecord, ProduceChannelsOpen};
+
+use super::producer_ids::ProducerIds;
+use super::pump::{Leftover, Pump};
+use super::queue::Next;
+use super::rounds::Rounds;
+use super::sender::Sender;
+use crate::ClientError;
+use crate::channels::{
+    Channels, Departure, Entrance, Event, LeaderCheck, Member, Purpose, Rings, Route,
+};
+use crate::client::LEADER_CHECK_INTERVAL;
+use crate::runtime::Alarm;
+use crate::statistics::ProduceCounts;
+
+struct Session {
+    sender: Arc<Sender>,
+    entrance: Entrance<Box<Pump>>,
+    channels: Channels<Partition>,
+    /// The channels to advance.
+    rings: Rings,
+    /// The channels to advance when the connection accepts data again.
+    blocked: Vec<ChannelId>,
+    rounds: Rounds,
+    /// Entries that differ from their partition's `alarm_at` are obsolete.
+    deadlines: BinaryHeap<Reverse<(Instant, ChannelId)>>,
+    alarm: Alarm,
+    producer_ids: ProducerIds,
+    leader_check: LeaderCheck,
+    /// The channels of the running leader check, and those that wait for the next one.
+    checked: Vec<ChannelId>,
+    silent: Vec<ChannelId>,
+    has_other_brokers: bool,
+    /// The buffer from which frames are cut.
+    frames: BytesMut,
+    counts: ProduceCounts,
+}
+
+struct Partition {
+    pump: Box<Pump>,
+    state: State,
+    credit: i64,
+    /// The frames on the channel that await an acknowledgement.
+    unacknowledged: usize,
+    /// Since when a response is due, unless that has triggered a leader check.
+    awaited_since: Option<Instant>,
+    leftover: Leftover,
+    is_blocked: bool,
+    alarm_at: Option<Instant>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The next batch opens the channel.
+    Closed,
+    Opening,
+    Open,
+    /// Without acknowledgements, closing is how the broker confirms that it has read all frames.
+    Closing {
+        until: Instant,
+    },
+}
+
+/// Runs until the stream breaks or no partition is left.
+pub(super) async fn run(sender: Arc<Sender>, entrance: Entrance<Box<Pump>>) {
+    let purpose = Purpose::Produce(ProduceChannelsOpen {
+        acks: sender.options.acks,
+        transactional_id: sender.transaction.as_ref().map(|it| it.id().to_string()),
+    });
+    let Some(channels) = entrance.open(&sender.client, purpose).await else {
+        return;
+    };
+    let runtime = &sender.client.shared().runtime;
+    let mut session = Session {
+        rounds: Rounds::new(sender.options.linger, runtime.now()),
+        alarm: Alarm::new(runtime),
+        has_other_brokers: false,
+        sender,
+        entrance,
+        channels,
+        rings: Rings::default(),
+        blocked: Vec::new(),
+        deadlines: BinaryHeap::new(),
+        producer_ids: ProducerIds::default(),
+        leader_check: LeaderCheck::default(),
+        checked: Vec::new(),
+        silent: Vec::new(),
+        frames: BytesMut::new(),
+        counts: ProduceCounts::default(),
+    };
+    let result = poll_fn(|cx| session.poll(cx)).await;
+    session.entrance.close(&Departure::Moved);
+    if let Err(error) = result {
+        for id in session.channels.ids() {
+            session.evict(id, error.clone());
+        }
+    }
+}
+
+impl Session {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
+        let now = self.sender.client.shared().runtime.now();
+        self.has_other_brokers = self.sender.client.has_other_brokers();
+        self.take_rings();
+        if !self.rings.lingering.is_empty() {
+            // These batches arrived before the acknowledgements below.
+            self.rounds.due_at();
+        }
+        while let Poll::Ready(event) = self.channels.poll_event(cx) {
+            let (id, event) = event?;
+            self.handle(now, id, event);
+        }
+        self.handle_deadlines(now);
+        self.check_leaders(now, cx);
+        self.poll_producer_ids(cx);
+        let is_writable = self.channels.poll_flush(cx).is_ready();
+        let round_at = self.send(now, is_writable);
+        let is_unblocked = self.channels.poll_flush(cx).is_ready() && !self.blocked.is_empty();
+        self.poll_producer_ids(cx);
+        let shared = self.sender.client.shared();
+        shared
+            .counters
+            .add_produced(std::mem::take(&mut self.counts));
+        if self.channels.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        let deadline = self.deadlines.peek().map(|Reverse((at, _))| *at);
+        let is_due = self
+            .alarm
+            .poll_until(round_at.into_iter().chain(deadline).min(), cx);
+        let has_work = is_unblocked || !self.rings.urgent.is_empty();
+        if !self.entrance.doorbell.park(cx.waker(), round_at) || is_due || has_work {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+
+    fn take_rings(&mut self) {
+        let known = self.rings.urgent.len();
+        self.entrance.doorbell.take(&mut self.rings);
+        if !self.rings.urgent[known..].contains(&ChannelId::STREAM) {
+            return;
+        }
+        for pump in self.entrance.take_arrivals() {
+            let mailbox = Arc::clone(&pump.mailbox);
+            let channel = self.channels.insert(Partition {
+                pump,
+                state: State::Closed,
+                credit: 0,
+                unacknowledged: 0,
+                awaited_since: None,
+                leftover: Leftover::default(),
+                is_blocked: false,
+                alarm_at: None,
+            });
+            let doorbell = Arc::clone(&self.entrance.doorbell);
+            mailbox.inbox().route = Some(Route { doorbell, channel });
+            self.rings.urgent.push(channel);
+        }
+    }
+
+    /// Advances the channels that are due. Returns the time of the next round, if one is needed.
+    fn send(&mut self, now: Instant, is_writable: bool) -> Option<Instant> {
+        let round_at = (!self.rings.lingering.is_empty()).then(|| self.rounds.due_at());
+        let is_round = !is_writable || round_at.is_some_and(|at| at <= now);
+        let mut due = std::mem::take(&mut self.rings.urgent);
+        if is_round {
+            due.append(&mut self.rings.lingering);
+        }
+        if is_writable {
+            due.append(&mut self.blocked);
+        }
+        let batches = self.counts.batches;
+        for id in due.drain(..) {
+            self.advance(now, id, is_writable);
+        }
+        due.append(&mut self.rings.urgent);
+        self.rings.urgent = due;
+        if self.counts.batches > batches {
+            self.counts.writes += 1;
+            if is_round {
+                self.rounds.record_round(now);
+            }
+        }
+        round_at.filter(|_| !is_round)
+    }
+
+    /// Moves a partition's batches as far as possible, and sets its next deadline.
+    fn advance(&mut self, now: Instant, id: ChannelId, is_writable: bool) {
+        let mut retry_at = None;
+        let partition = loop {
+            let Some(partition) = self.channels.get_mut(id) else {
+                return;
+            };
+            let may_send = is_writable && partition.state == State::Open && partition.credit > 0;
+            partition.leftover = partition.pump.collect(now, may_send);
+            if !may_send {
+                break partition;
+            }
+            let queue = &mut partition.pump.queue;
+            match queue.next(now, &mut self.frames) {
+                Next::Send(frame) => {
+                    queue.record_written();
+                    partition.credit -= frame.len() as i64;
+                    if self.sender.options.acks != Acks::None {
+                        partition.unacknowledged += 1;
+                        partition.awaited_since.get_or_insert(now);
+                        self.rounds.record_sent();
+                    }
+                    self.counts.record_frame(&frame);
+                    self.channels.send_frame(id, frame);
+                }
+                Next::InitProducerId => {
+                    let (client, log) = (&self.sender.client, queue.options().log);
+                    match self.producer_ids.take(client, log, id) {
+                        Some((producer, epoch)) => queue.set_producer_id(producer, epoch),
+                        None => break partition,
+                    }
+                }
+                Next::Wait(until) => {
+                    retry_at = until;
+                    break partition;
+                }
+            }
+        };
+        if !std::mem::replace(&mut partition.is_blocked, !is_writable) && !is_writable {
+            self.blocked.push(id);
+        }
+        self.change_state(now, id);
+        self.set_deadline(now, id, retry_at);
+    }
+
+    /// Opens the channel for batches, and closes it for a flush or the end of the producer.
+    fn change_state(&mut self, now: Instant, id: ChannelId) {
+        let Some(partition) = self.channels.get_mut(id) else {
+            return;
+        };
+        let (
+            pump,
+            Leftover {
+                open_until,
+                is_done,
+            },
+        ) = (&mut partition.pump, partition.leftover);
+        let (is_idle, has_receipts) = (pump.queue.is_idle(), !pump.receipts.is_empty());
+        match partition.state {
+            State::Closed if !is_idle || (open_until.is_some() && !has_receipts) => {
+                (partition.state, partition.awaited_since) = (State::Opening, Some(now));
+                let log = pump.log();
+                self.channels.send(id, ChannelRecord::OpenProduce(log));
+            }
+            State::Open
+                if is_idle
+                    && (is_done || has_receipts)
+                    && self.sender.options.acks == Acks::None =>
+            {
+                let until = now + self.sender.client.shared().options.request_timeout;
+                partition.state = State::Closing { until };
+                self.channels.send(id, ChannelRecord::Close);
+            }
+            State::Closing { until } if until <= now => {
+                let after = self.sender.client.shared().options.request_timeout;
+                let what = "the broker's confirmation";
+                self.evict(id, ClientError::TimedOut { what, after });
+            }
+            State::Closing { .. } => {}
+            _ if is_idle && has_receipts => {
+                pump.receipts.clear();
+                self.rings.urgent.push(id);
+            }
+            _ if is_idle && is_done => drop(self.remove(id)),
+            _ => {}
+        }
+    }
+
+    fn set_deadline(&mut self, now: Instant, id: ChannelId, retry_at: Option<Instant>) {
+        let Some(partition) = self.channels.get_mut(id) else {
+            return;
+        };
+        let silent_at = partition.awaited_since.filter(|_| self.has_other_brokers);
+        let closing_until = match partition.state {
+            State::Closing { until } => Some(until),
+            _ => None,
+        };
+        let deadlines = [
+            retry_at,
+            partition.leftover.open_until,
+            partition.pump.queue.deadline(now),
+            silent_at.map(|since| since + LEADER_CHECK_INTERVAL),
+            closing_until,
+        ];
+        if let Some(at) = deadlines.into_iter().flatten().min()
+            && partition.alarm_at.is_none_or(|earlier| at < earlier)
+        {
+            partition.alarm_at = Some(at);
+            self.deadlines.push(Reverse((at, id)));
+        }
+    }
+
+    fn handle_deadlines(&mut self, now: Instant) {
+        while let Some(&Reverse((at, id))) = self.deadlines.peek().filter(|it| it.0.0 <= now) {
+            self.deadlines.pop();
+            let Some(partition) = self
+                .channels
+                .get_mut(id)
+                .filter(|it| it.alarm_at == Some(at))
+            else {
+                continue;
+            };
+            partition.alarm_at = None;
+            let is_silent = |since: &mut Instant| *since + LEADER_CHECK_INTERVAL <= now;
+            if self.has_other_brokers && partition.awaited_since.take_if(is_silent).is_some() {
+                self.silent.push(id);
+            }
+            self.rings.lingering.push(id);
+        }
+    }
+
+    fn handle(&mut self, now: Instant, id: ChannelId, event: Event) {
+        let Some(partition) = self.channels.get_mut(id) else {
+            return;
+        };
+        match (event, partition.state) {
+            (Event::Ack(ack), State::Open) if partition.unacknowledged > 0 => {
+                partition.unacknowledged -= 1;
+                partition.awaited_since = (partition.unacknowledged > 0).then_some(now);
+                self.rounds.record_settled(1);
+                self.counts.rejected_batches += u64::from(ack.code != 0);
+                if let Err(error) = partition.pump.handle_ack(now, &ack) {
+                    return self.evict(id, error);
+                }
+                let Leftover {
+                    open_until,
+                    is_done,
+                } = partition.leftover;
+                if !is_done && !partition.pump.queue.has_unsent() {
+                    return self.rings.lingering.extend(open_until.map(|_| id));
+                }
+            }
+            (Event::Credit(bytes), State::Open | State::Closing { .. }) => {
+                partition.credit = partition.credit.saturating_add(bytes.into());
+            }
+            (Event::ProduceOpened, State::Opening) => {
+                (partition.state, partition.credit) = (State::Open, 0);
+                (partition.awaited_since, partition.pump.rejections) = (None, 0);
+            }
+            (Event::Closed(None), State::Closing { .. }) => partition.state = State::Closed,
+            (Event::Closed(Some(error)), _) => return self.evict(id, error),
+            (other, _) => return self.evict(id, other.unexpected()),
+        }
+        self.rings.urgent.push(id);
+    }
+
+    /// Checks for a leader change after a long wait for a response, which may be due to a slow disk
+    /// or a failed broker.
+    fn check_leaders(&mut self, now: Instant, cx: &mut Context<'_>) {
+        loop {
+            if !self.leader_check.is_running() && !self.silent.is_empty() {
+                self.checked = std::mem::take(&mut self.silent);
+                let log = |id: &ChannelId| Some(self.channels.get_mut(*id)?.pump.log());
+                let logs = self.checked.iter().filter_map(log).collect();
+                self.leader_check.start(&self.sender.client, logs);
+            }
+            if !self.leader_check.poll_ended(cx) {
+                return;
+            }
+            for id in std::mem::take(&mut self.checked) {
+                let Some(partition) = self.channels.get_mut(id) else {
+                    continue;
+                };
+                let link = &self.entrance.link;
+                if partition.state != State::Opening && partition.unacknowledged == 0 {
+                    continue;
+                }
+                if self.sender.client.leads_to(link, partition.pump.log()) {
+                    partition.awaited_since = Some(now);
+                    self.set_deadline(now, id, None);
+                } else {
+                    self.evict(
+                        id,
+                        link.remote()
+                            .disconnected("the partition leader has changed"),
+                    );
+                }
+            }
+        }
+    }
+
+    fn poll_producer_ids(&mut self, cx: &mut Context<'_>) {
+        match self.producer_ids.poll(cx) {
+            Poll::Ready((waiting, Ok(()))) => self.rings.urgent.extend(waiting),
+            Poll::Ready((waiting, Err(error))) => {
+                waiting
+                    .into_iter()
+                    .for_each(|id| self.evict(id, error.clone()));
+            }
+            Poll::Pending => {}
+        }
+    }
+
+    /// Sends a partition away after an error.
+    fn evict(&mut self, id: ChannelId, error: ClientError) {
+        let Some(Partition { pump, state, .. }) = self.remove(id) else {
+            return;
+        };
+        if let State::Closing { .. } = state {
+            tracing::warn!(log = %pump.log(), %error, "records sent without acknowledgements may be lost");
+        }
+        pump.depart(match state {
+            State::Closed => Departure::Moved,
+            State::Opening => Departure::NotOpened(error),
+            State::Open | State::Closing { .. } => Departure::Broken(error),
+        });
+    }
+
+    fn remove(&mut self, id: ChannelId) -> Option<Partition> {
+        let partition = self.channels.remove(id)?;
+        self.rounds.record_settled(partition.unacknowledged);
+        self.producer_ids.forget(id);
+        Some(partition)
+    }
+}
