@@ -1,16 +1,18 @@
 //! Application clients over QUIC. They use the Rust client, each with its own connections.
 
-use std::sync::Arc;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::BytesMut;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use millrace_client::{
     Client, ClientError, CommitMode, CommitOffset, CommittedOffset, Delivery, ErrorCode,
     GroupConsumer, GroupOptions, GroupPartition, Offset, PartitionId, ProducerOptions,
     ProducerRecord, RebalanceListener, TransactionalOptions, TransactionalProducer,
 };
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use super::Plan;
 use super::ledger::{Assignment, Ledger, Member, Pending, State};
@@ -25,10 +27,13 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The time without records after which a member reports its positions.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Keys and values are cut from allocations of this size.
+const ARENA_LEN: usize = 64 << 10;
+
 pub(super) struct Producer {
     client: Client,
     writer: Writer,
-    deliveries: Deliveries,
+    pacer: Pacer,
 }
 
 enum Writer {
@@ -36,15 +41,19 @@ enum Writer {
     Transactional(TransactionalProducer, Duration),
 }
 
-/// Paces records and awaits their deliveries. Each partition has its own task, so that a slow one
-/// does not add to the latency of the others.
-struct Deliveries {
+/// Hands out records when they are due.
+struct Pacer {
     ledger: Arc<Ledger>,
     index: usize,
     timer: Timer,
-    partitions: Vec<Option<mpsc::UnboundedSender<(Delivery, Pending)>>>,
-    tasks: JoinSet<()>,
+    arena: BytesMut,
 }
+
+/// The records that await their results, which may arrive in any order.
+#[derive(Default)]
+struct Deliveries(Mutex<FuturesUnordered<Tracked>>);
+
+struct Tracked(Delivery, Option<Pending>);
 
 impl Producer {
     pub(super) async fn open(
@@ -57,7 +66,7 @@ impl Producer {
         let records = ProducerOptions {
             acks: plan.acks.into(),
             compression: plan.compression.into(),
-            linger: plan.linger,
+            linger: plan.linger - plan.slack(),
             batch_bytes: plan.batch_bytes,
             max_in_flight: plan.in_flight,
             buffer_bytes: plan.buffer_bytes(partitions),
@@ -72,40 +81,42 @@ impl Producer {
                 Writer::Transactional(client.transactional_producer(options).await?, length)
             }
         };
-        let deliveries = Deliveries {
+        let pacer = Pacer {
             ledger: Arc::clone(ledger),
             index,
             timer: Timer::new()?,
-            partitions: vec![None; partitions],
-            tasks: JoinSet::new(),
+            arena: BytesMut::new(),
         };
         Ok(Self {
             client,
             writer,
-            deliveries,
+            pacer,
         })
     }
 
     pub(super) async fn run(mut self, mut source: Source) -> Result<(), BenchError> {
-        let ledger = Arc::clone(&self.deliveries.ledger);
-        let result = ledger.unless_finished(self.send_all(&mut source)).await;
+        let (ledger, deliveries) = (Arc::clone(&self.pacer.ledger), Deliveries::default());
+        let sending = deliveries.beside(&ledger, self.send_all(&mut source, &deliveries));
+        let result = ledger.unless_finished(sending).await;
         source.abandon(ledger.now());
-        self.deliveries.tasks.shutdown().await;
+        drop(deliveries);
         drop(self.writer);
         ledger.unless_finished(self.client.close()).await;
         result.unwrap_or(Ok(()))
     }
 
-    async fn send_all(&mut self, source: &mut Source) -> Result<(), BenchError> {
-        let deliveries = &mut self.deliveries;
-        let (ledger, index) = (Arc::clone(&deliveries.ledger), deliveries.index);
+    async fn send_all(
+        &mut self,
+        source: &mut Source,
+        deliveries: &Deliveries,
+    ) -> Result<(), BenchError> {
+        let pacer = &mut self.pacer;
+        let (ledger, index) = (Arc::clone(&pacer.ledger), pacer.index);
         ledger.started().await;
         match &mut self.writer {
             Writer::Plain(producer) => {
-                while let Some((partition, record, pending)) =
-                    deliveries.next(source, Duration::MAX).await?
-                {
-                    deliveries.track(partition, producer.send(record).await?, pending);
+                while let Some((record, pending)) = pacer.next(source, Duration::MAX).await? {
+                    deliveries.track(producer.send(record).await?, pending);
                 }
                 producer.flush().await;
             }
@@ -116,68 +127,94 @@ impl Producer {
                         &ledger.plan.topic(index).name,
                         ledger.now().max(due) + *length,
                     );
-                    while let Some((partition, record, pending)) =
-                        deliveries.next(source, end).await?
-                    {
-                        deliveries.track(
-                            partition,
-                            transaction.send(topic, record).await?,
-                            pending,
-                        );
+                    while let Some((record, pending)) = pacer.next(source, end).await? {
+                        deliveries.track(transaction.send(topic, record).await?, pending);
                     }
                     transaction.commit().await.map_err(ClientError::from)?;
                     ledger.account(index).events.transactions += u64::from(ledger.is_measuring());
                 }
             }
         }
-        deliveries.partitions.clear();
-        while deliveries.tasks.join_next().await.is_some() {}
         Ok(())
     }
 }
 
-impl Deliveries {
-    /// Waits for the next record that is due before `end`, and returns it with its partition.
+impl Pacer {
+    /// Waits for the next record that is due before `end`.
     async fn next(
         &mut self,
         source: &mut Source,
         end: Duration,
-    ) -> std::io::Result<Option<(usize, ProducerRecord, Pending)>> {
+    ) -> std::io::Result<Option<(ProducerRecord, Pending)>> {
+        let slack = self.ledger.plan.slack();
         loop {
             let now = self.ledger.now();
             let Some(due) = source.due(now).filter(|_| now < end) else {
                 return Ok(None);
             };
-            if let Some(record) = source.take(now) {
+            if let Some(mut record) = source.take(now) {
+                record.send_delay = record.send_delay.saturating_sub(slack);
                 let mut pending = Pending::new(&self.ledger, self.index);
                 pending.add(&record);
-                let owned = ProducerRecord {
-                    key: record.key.map(Bytes::copy_from_slice),
-                    partition: Some(PartitionId(record.partition as u32)),
-                    ..ProducerRecord::new(Bytes::copy_from_slice(record.value))
+                let len = record.key.map_or(0, <[u8]>::len) + record.value.len();
+                if !self.arena.try_reclaim(len) {
+                    self.arena = BytesMut::with_capacity(len.max(ARENA_LEN));
+                }
+                let mut copy = |bytes: &[u8]| {
+                    self.arena.extend_from_slice(bytes);
+                    self.arena.split().freeze()
                 };
-                return Ok(Some((record.partition, owned, pending)));
+                let owned = ProducerRecord {
+                    key: record.key.map(&mut copy),
+                    partition: Some(PartitionId(record.partition as u32)),
+                    ..ProducerRecord::new(copy(record.value))
+                };
+                return Ok(Some((owned, pending)));
             }
-            self.timer.sleep(due.min(end).saturating_sub(now)).await?;
+            // Slack beyond the end of the schedule would lower the reported rate.
+            let wake = (due + slack).min(source.end().max(due)).min(end);
+            self.timer.sleep(wake.saturating_sub(now)).await?;
         }
     }
+}
 
-    fn track(&mut self, partition: usize, delivery: Delivery, pending: Pending) {
-        let sender = self.partitions[partition].get_or_insert_with(|| {
-            let (sender, mut sent) = mpsc::unbounded_channel::<(Delivery, Pending)>();
-            let ledger = Arc::clone(&self.ledger);
-            self.tasks.spawn(async move {
-                while let Some((delivery, pending)) = sent.recv().await {
-                    match delivery.await {
-                        Ok(_) => pending.acknowledge(ledger.now()),
-                        Err(error) => ledger.fail(error),
-                    }
+impl Deliveries {
+    fn track(&self, delivery: Delivery, pending: Pending) {
+        let tracked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        tracked.push(Tracked(delivery, Some(pending)));
+    }
+
+    /// Accounts for results while `sending` runs, and then until the last one has arrived.
+    async fn beside(
+        &self,
+        ledger: &Ledger,
+        sending: impl Future<Output = Result<(), BenchError>>,
+    ) -> Result<(), BenchError> {
+        let (mut sending, mut is_sent) = (pin!(sending), false);
+        poll_fn(|cx| {
+            is_sent = is_sent || sending.as_mut().poll(cx)?.is_ready();
+            let mut tracked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            while let Some(result) = ready!(tracked.poll_next_unpin(cx)) {
+                match result {
+                    Ok(pending) => pending.acknowledge(ledger.now()),
+                    Err(error) => ledger.fail(error),
                 }
-            });
-            sender
-        });
-        // The producer's buffer bounds the channel, and the task outlives its sender.
-        let _ = sender.send((delivery, pending));
+            }
+            match is_sent {
+                true => Poll::Ready(Ok(())),
+                false => Poll::Pending,
+            }
+        })
+        .await
+    }
+}
+
+impl Future for Tracked {
+    type Output = Result<Pending, ClientError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        ready!(Pin::new(&mut self.0).poll(cx))?;
+        Poll::Ready(Ok(self.1.take().expect("a future completes once")))
     }
 }
 

@@ -75,6 +75,16 @@ pub(super) struct TopicPlan {
 }
 
 impl Plan {
+    /// Returns how long due records may stay in the source, which saves a wake-up for each. They
+    /// would linger anyway, unless they fill a batch, so this is part of the linger time.
+    pub(super) fn slack(&self) -> Duration {
+        let records = self.batch_bytes / self.size.to / 8 * self.producers;
+        let eighth_of_batch = self
+            .rate
+            .map(|rate| Duration::from_secs(records as u64) / rate.get());
+        self.linger.min(eighth_of_batch.unwrap_or_default())
+    }
+
     pub(super) async fn new(
         target: &Target,
         topics: &BenchTopics,

@@ -129,7 +129,7 @@ impl Producer {
             let next_fill = next_due.map(|due| match due <= now {
                 true => now,
                 // Slack beyond the end of the schedule would lower the reported rate.
-                false => (due + self.slack()).min(source.end()),
+                false => (due + self.ledger.plan.slack()).min(source.end()),
             });
             let wake = [
                 next_request,
@@ -149,19 +149,8 @@ impl Producer {
         self.transactions.as_ref()?.commit_at
     }
 
-    /// Returns how long due records may stay in the source, which saves a wake-up for each. They
-    /// would linger anyway, unless they fill a batch.
-    fn slack(&self) -> Duration {
-        let plan = &self.ledger.plan;
-        let records = plan.batch_bytes / plan.size.to / 8 * plan.producers;
-        let eighth_of_batch = plan
-            .rate
-            .map(|rate| Duration::from_secs(records as u64) / rate.get());
-        plan.linger.min(eighth_of_batch.unwrap_or_default())
-    }
-
     async fn fill(&mut self, source: &mut Source, now: Duration) -> Result<(), BenchError> {
-        let (timestamp, slack, mut appended) = (payload::now(), self.slack(), 0);
+        let (timestamp, slack, mut appended) = (payload::now(), self.ledger.plan.slack(), 0);
         while appended < RECORDS_PER_TURN
             && self.batches.has_room()
             && let Some(mut record) = source.take(now)
