@@ -2,12 +2,18 @@
 //!
 //! Every shard's endpoint reads them on each handshake, so a replacement takes effect for all new
 //! connections. Existing connections are unaffected.
+//!
+//! Invariant: a certificate with a broker's name passes the handshake only if the cluster's CA has
+//! signed it. For the certificate of a user, the handshake verifies only that the caller holds the
+//! key; [`super::ClientChain`] verifies the chain.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use millrace_model::ClusterId;
 use millrace_wire::PeerName;
 use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::verify_tls13_signature;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -15,7 +21,10 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use subtle::ConstantTimeEq as _;
 
+use super::chain::{reencode, rejection};
 use super::credentials::Credentials;
+use super::is_broker_certificate;
+use super::signatures::ALGORITHMS;
 
 /// The certificates that a broker presents, and the verifier for those of QUIC callers.
 #[derive(Debug)]
@@ -65,21 +74,50 @@ impl Credential {
 
 /// The current credential.
 #[derive(Debug)]
-pub(super) struct CurrentCredential(RwLock<Arc<Credential>>);
+pub(super) struct CurrentCredential {
+    credential: RwLock<Arc<Credential>>,
+    /// Whether QUIC callers may present the certificate of a user.
+    accepts_users: AtomicBool,
+}
 
 impl CurrentCredential {
     pub(super) fn new(credential: Credential) -> Self {
-        Self(RwLock::new(Arc::new(credential)))
+        Self {
+            credential: RwLock::new(Arc::new(credential)),
+            accepts_users: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn load(&self) -> Arc<Credential> {
         // The lock guards a single assignment, which cannot panic.
-        let current = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(&current)
+        let current = self.credential.read();
+        Arc::clone(&current.unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(super) fn replace(&self, credential: Arc<Credential>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = credential;
+        let current = self.credential.write();
+        *current.unwrap_or_else(PoisonError::into_inner) = credential;
+    }
+
+    pub(super) fn set_accepts_users(&self, accepts_users: bool) {
+        self.accepts_users.store(accepts_users, Ordering::Relaxed);
+    }
+
+    fn accepts_users(&self) -> bool {
+        self.accepts_users.load(Ordering::Relaxed)
+    }
+
+    fn is_of_user(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.accepts_users() && !is_broker_certificate(certificate)
+    }
+
+    /// Returns the verifier for brokers. That of a standalone broker panics if it is used.
+    fn peer_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+        let verifier = Arc::clone(&self.load().client_verifier);
+        match verifier.offer_client_auth() {
+            true => Ok(verifier),
+            false => Err(rejection("a standalone broker has no peers")),
+        }
     }
 }
 
@@ -93,11 +131,12 @@ impl ResolvesServerCert for CurrentCredential {
 
 impl ClientCertVerifier for CurrentCredential {
     fn offer_client_auth(&self) -> bool {
-        self.load().client_verifier.offer_client_auth()
+        self.accepts_users() || self.peer_verifier().is_ok()
     }
 
+    /// Returns false, because clients can also log in with a password or a token.
     fn client_auth_mandatory(&self) -> bool {
-        self.load().client_verifier.client_auth_mandatory()
+        false
     }
 
     /// Returns no hints, because they would have to outlive a replacement and peers have only one
@@ -112,7 +151,10 @@ impl ClientCertVerifier for CurrentCredential {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verifier = &self.load().client_verifier;
+        if self.is_of_user(certificate) {
+            return Ok(ClientCertVerified::assertion());
+        }
+        let verifier = self.peer_verifier()?;
         verifier.verify_client_cert(certificate, intermediates, now)
     }
 
@@ -122,7 +164,7 @@ impl ClientCertVerifier for CurrentCredential {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let verifier = &self.load().client_verifier;
+        let verifier = self.peer_verifier()?;
         verifier.verify_tls12_signature(message, certificate, signature)
     }
 
@@ -132,11 +174,22 @@ impl ClientCertVerifier for CurrentCredential {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let verifier = &self.load().client_verifier;
+        if self.is_of_user(certificate) {
+            return verify_tls13_signature(
+                message,
+                &reencode(certificate)?,
+                signature,
+                &ALGORITHMS,
+            );
+        }
+        let verifier = self.peer_verifier()?;
         verifier.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.load().client_verifier.supported_verify_schemes()
+        match self.peer_verifier() {
+            Ok(verifier) if !self.accepts_users() => verifier.supported_verify_schemes(),
+            _ => ALGORITHMS.supported_schemes(),
+        }
     }
 }

@@ -123,6 +123,12 @@ impl ServerIdentity {
         self.credential.replace(other.credential.load());
     }
 
+    /// Sets whether all clones ask QUIC clients for the certificate of a user, starting with the
+    /// next handshake. The server must then verify the [`super::ClientChain`] of each connection.
+    pub fn request_client_certificates(&self, is_requested: bool) {
+        self.credential.set_accepts_users(is_requested);
+    }
+
     /// Checks that the certificate is currently valid, for clients that check dates.
     ///
     /// # Errors

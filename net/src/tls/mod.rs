@@ -6,14 +6,16 @@
 //!   are signed by one CA.
 //! - [`TcpIdentity`]: the TLS configuration of a listener for clients over TCP, loaded from
 //!   [`TlsOptions`].
+//! - [`ClientChain`]: the certificate of a QUIC client, which a listener's trust store verifies.
 //!
 //! QUIC uses only TLS 1.3, with ring. Session tickets and 0-RTT are disabled because a produce
 //! request must not be replayed.
 //!
 //! Invariant: a connection is treated as a broker's only if [`authenticated_peer`] confirms it. Clients
-//! need no certificate, and a certificate from another CA is rejected in the handshake.
+//! need no certificate, and a broker's certificate from another CA is rejected in the handshake.
 
 mod chain;
+mod client_chain;
 mod clients;
 mod credentials;
 mod current;
@@ -39,6 +41,7 @@ use std::path::{Path, PathBuf};
 use millrace_model::text::hex;
 use millrace_wire::PeerName;
 
+pub use client_chain::ClientChain;
 pub use generated::SERVER_NAME;
 pub use identity::ServerIdentity;
 pub use options::{ClientAuth, KeySource, Password, TlsOptions, TlsVersion, TrustSource};

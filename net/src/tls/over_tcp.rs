@@ -24,7 +24,7 @@ use super::{ClientAuth, Fingerprint, ServerIdentity, TlsError, TlsOptions};
 pub struct TcpIdentity {
     config: Arc<ServerConfig>,
     identity: ServerIdentity,
-    ca_expiry: Option<i64>,
+    verifier: Option<Arc<ClientVerifier>>,
 }
 
 /// The expiry of a listener's certificates, in Unix seconds.
@@ -59,8 +59,7 @@ impl TcpIdentity {
             Some(key) => ServerIdentity::from_source(key)?,
             None => broker_identity.clone(),
         };
-        let verifier = client_verifier(options)?;
-        let ca_expiry = verifier.as_ref().map(|verifier| verifier.expiry);
+        let verifier = client_verifier(options)?.map(Arc::new);
         let current = identity.current();
         let suites = Suites::select(options, Some(&current.over_tcp))?;
         if !suites.omitted.is_empty() {
@@ -75,8 +74,8 @@ impl TcpIdentity {
         let builder = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&versions)
             .map_err(current.over_tcp.error_mapper())?;
-        let builder = match verifier {
-            Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
+        let builder = match verifier.clone() {
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
         let mut config = builder.with_cert_resolver(Arc::new(Resolver {
@@ -94,7 +93,7 @@ impl TcpIdentity {
         Ok(Self {
             config: Arc::new(config),
             identity,
-            ca_expiry,
+            verifier,
         })
     }
 
@@ -110,7 +109,7 @@ impl TcpIdentity {
     pub fn expiry(&self) -> CertificateExpiry {
         CertificateExpiry {
             certificate: self.identity.expiry(),
-            ca: self.ca_expiry,
+            ca: self.verifier.as_ref().map(|verifier| verifier.expiry),
         }
     }
 
@@ -126,6 +125,16 @@ impl TcpIdentity {
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         self.identity.current().over_tcp.fingerprint
+    }
+
+    /// Returns whether the listener asks its clients for a certificate.
+    #[must_use]
+    pub fn requests_certificates(&self) -> bool {
+        self.verifier.is_some()
+    }
+
+    pub(super) fn verifier(&self) -> Option<&ClientVerifier> {
+        self.verifier.as_deref()
     }
 
     /// Returns the configuration for one connection, and the cell that will receive its SNI.
@@ -206,5 +215,7 @@ fn matches_host(certificate: &[u8], host: &str) -> Option<bool> {
 /// Returns whether a certificate is a broker's. Users and brokers must not be able to impersonate
 /// each other.
 pub(crate) fn is_broker_certificate(certificate: &CertificateDer<'_>) -> bool {
-    reencode(certificate).is_ok_and(|certificate| !peer_names(&certificate).is_empty())
+    let has_peer_name = |certificate: &CertificateDer<'_>| !peer_names(certificate).is_empty();
+    // `authenticated_peer` reads the original, and the verifier of users the re-encoded one.
+    has_peer_name(certificate) || reencode(certificate).is_ok_and(|it| has_peer_name(&it))
 }

@@ -2,8 +2,8 @@
 //! signed by the cluster's CA, and presents it on both incoming and outgoing connections.
 //!
 //! The connecting broker verifies the name it expects. The accepting broker requests a certificate
-//! but does not require one, because clients have none. It treats the other side as a broker only
-//! if that side presents one.
+//! but does not require one, because clients need none. It treats the other side as a broker only
+//! if that side presents one with a broker's name.
 
 use std::fmt;
 use std::path::Path;
@@ -196,13 +196,20 @@ impl fmt::Debug for PeerIdentity {
 #[must_use]
 pub fn authenticated_peer(connection: &Connection) -> Option<PeerName> {
     #[cfg(feature = "simulated")]
-    let connection = match connection {
-        Connection::Quic(quic) => quic,
-        Connection::Simulated(simulated) => return simulated.peer_name()?.parse().ok(),
+    if let Connection::Simulated(simulated) = connection {
+        return simulated.peer_name()?.parse().ok();
+    }
+    single_peer_name(presented_chain(connection)?.first()?)
+}
+
+/// Returns the certificates that the other end has presented.
+pub(super) fn presented_chain(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
+    #[cfg(feature = "simulated")]
+    let Connection::Quic(connection) = connection else {
+        return None;
     };
-    let identity = connection.peer_identity()?;
-    let chain = identity.downcast_ref::<Vec<CertificateDer<'static>>>()?;
-    single_peer_name(chain.first()?)
+    let chain = connection.peer_identity()?.downcast().ok()?;
+    Some(*chain)
 }
 
 /// A TLS failure between brokers. It needs an operator to fix it, so quick retries are pointless.

@@ -71,6 +71,7 @@ impl CertificateLoader {
             port.check_host(&identity);
             loader.ports.push((port, identity));
         }
+        loader.update_native_port();
         Ok(loader)
     }
 
@@ -126,6 +127,7 @@ impl CertificateLoader {
                 }
             }
         }
+        self.update_native_port();
         changed
     }
 
@@ -173,6 +175,18 @@ impl CertificateLoader {
             expiries,
             load_errors: self.reload_errors.clone(),
         }
+    }
+
+    /// Makes the native port ask for client certificates if they identify users on a listener.
+    fn update_native_port(&self) {
+        let listeners = self.config.kafka_listeners();
+        let is_requested = self.ports.iter().any(|(port, identity)| {
+            let listener = port.listener.and_then(|index| listeners.get(index));
+            identity.requests_certificates()
+                && listener.is_some_and(|listener| !listener.protocol.requires_sasl())
+        });
+        let server = self.identity.server();
+        server.request_client_certificates(is_requested);
     }
 
     /// Ports with equal settings share one configuration, because opening a key store is slow.

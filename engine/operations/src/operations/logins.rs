@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_config::config::{Config, KafkaListener, ListenerProtocol};
 use millrace_macros::boxed;
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, ShardId};
 use millrace_replication::cluster::{
     Changed, Cluster, ConfigOwner, FOUNDING_SETTING, ScramMechanism,
 };
@@ -21,11 +21,11 @@ use millrace_runtime::{blocking, random_bits, sleep};
 use millrace_security::certificate::{self, PrincipalMapping};
 pub use millrace_security::credentials::SALT_LEN;
 use millrace_security::sasl::{
-    BoundLogin, BoundUser, CheckedPassword, Decoy, DelegationVerifier, JaasCheck, JaasUsers,
+    AuthenticateResponse, BoundLogin, CheckedPassword, Decoy, DelegationVerifier, JaasUsers,
     LoginFailure, Mechanism, NONCE_LEN, PasswordCache, PasswordCheck, Progress, SaslSettings,
     Session, Verifiers,
 };
-use millrace_security::token::TokenVerifier;
+use millrace_security::token::{TokenError, TokenVerifier};
 use millrace_security::{Now, Principal, Secret};
 use millrace_shard::budget::{BudgetError, MemoryBudget};
 use millrace_shard::clock;
@@ -46,6 +46,16 @@ const _: () = assert!(
 
 /// Time for a new delegation token to reach this broker. Clients do not retry a failed login.
 const NEW_TOKEN_WAIT: Duration = Duration::from_secs(2);
+
+/// How long a token login waits for the issuer's keys, which are missing only after a reload has
+/// added the issuer.
+const KEYS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The mechanism name logged for certificate authentication.
+pub const CERTIFICATE: &str = "certificate";
+
+/// The mechanism name logged for a successful login with a delegation token.
+pub const DELEGATION_TOKEN: &str = "delegation-token";
 
 /// Concurrent password checks per shard.
 const MAX_CONCURRENT_CHECKS: usize = 1;
@@ -73,6 +83,8 @@ pub struct Logins {
     /// `None` while tokens are not accepted.
     tokens: RefCell<Option<Arc<TokenVerifier>>>,
     keys_changed: Notify,
+    /// Notified on shard 0, which fetches the issuer's keys.
+    key_is_missing: Notify,
     /// Created at the first login after a reload, if delegation tokens are enabled.
     delegation: RefCell<Option<DelegationVerifier>>,
     metadata_changed: Notify,
@@ -89,6 +101,7 @@ impl Default for Logins {
             checks: MemoryBudget::new(MAX_CONCURRENT_CHECKS, MAX_WAITING_CHECKS),
             tokens: RefCell::default(),
             keys_changed: Notify::default(),
+            key_is_missing: Notify::default(),
             delegation: RefCell::default(),
             metadata_changed: Notify::default(),
             mapping: RefCell::default(),
@@ -168,16 +181,6 @@ impl Logins {
         or(arrived, sleep(NEW_TOKEN_WAIT)).await;
     }
 
-    /// Checks a native client's proof against JAAS passwords on a blocking thread.
-    ///
-    /// # Errors
-    /// The proof is wrong, or too many checks are waiting.
-    #[boxed]
-    pub async fn check_jaas(&self, check: JaasCheck) -> Result<BoundUser, LoginError> {
-        let _permit = self.checks.acquire(1).await.map_err(io::Error::other)?;
-        Ok(blocking(move || check.run()).await?)
-    }
-
     /// Sets the token verifier. `None` disables token logins.
     pub fn set_token_verifier(&self, verifier: Option<Arc<TokenVerifier>>) {
         self.tokens.replace(verifier);
@@ -192,6 +195,20 @@ impl Logins {
     /// Resolves at the next call of [`Self::set_token_verifier`].
     pub fn keys_changed(&self) -> Notified<'_> {
         self.keys_changed.notified()
+    }
+
+    /// Waits briefly for the keys of the configured issuer. Returns whether a token can be verified.
+    pub async fn wait_for_keys(&self, shard: &Shard) -> bool {
+        let can_verify = || self.accepts_tokens() || !shard.access().setup().has_issuer;
+        if !can_verify() {
+            or(self.keys_changed(), sleep(KEYS_TIMEOUT)).await;
+        }
+        can_verify()
+    }
+
+    /// Resolves on shard 0 at the next call of [`report_missing_key`] for an unknown key.
+    pub fn key_is_missing(&self) -> Notified<'_> {
+        self.key_is_missing.notified()
     }
 
     /// Authenticates a bearer token. Returns its user, and its expiry in Unix milliseconds.
@@ -265,33 +282,50 @@ impl Logins {
         user: &str,
         password: &Secret,
     ) -> Result<Principal, LoginError> {
-        // The time is irrelevant: this login lasts for one request only.
-        let now = Now {
-            monotonic_ms: 0,
-            unix_ms: 0,
-        };
         let mut session = Session::new();
         session.handshake(1, Mechanism::Plain.name(), &[Mechanism::Plain]);
         let message = [b"\0", user.as_bytes(), b"\0", password.expose()].concat();
         let message = Secret::new(message);
-        let progress = self.with_verifiers(shard, None, |verifiers| {
-            session.authenticate(now, message.expose(), [0; NONCE_LEN], verifiers)
-        })?;
-        let response = match progress {
-            Progress::Response(response) => response,
-            Progress::Check(check) => {
-                let checked = self.check(check).await.map_err(io::Error::other)?;
-                self.with_verifiers(shard, None, |verifiers| {
-                    session.password_checked(now, checked, verifiers)
-                })?
-            }
-        };
+        let response = self.authenticate(shard, &mut session, message.expose());
+        let response = response.await?;
         match (response.failure, session.principal()) {
             (None, Some(user)) if response.code == ErrorCode::None => Ok(user.clone()),
             (failure, _) => Err(LoginError::Rejected(
                 failure.unwrap_or(LoginFailure::UnknownUser),
             )),
         }
+    }
+
+    /// Verifies the last message of a login outside Kafka listeners. The caller enforces the
+    /// lifetime in the response.
+    ///
+    /// # Errors
+    /// The credentials cannot be checked now.
+    #[boxed]
+    pub async fn authenticate(
+        &self,
+        shard: &Shard,
+        session: &mut Session,
+        message: &[u8],
+    ) -> io::Result<AuthenticateResponse> {
+        let now = || Now {
+            monotonic_ms: 0,
+            unix_ms: clock::timestamp().0,
+        };
+        // Only the first message of SCRAM needs a nonce.
+        let progress = self.with_verifiers(shard, None, |verifiers| {
+            session.authenticate(now(), message, [0; NONCE_LEN], verifiers)
+        })?;
+        let checked = match progress {
+            Progress::Response(response) => return Ok(response),
+            Progress::Check(check) => self.check(check).await.map_err(io::Error::other)?,
+        };
+        if let Some(id) = checked.proven_token() {
+            self.await_token(shard, id).await;
+        }
+        self.with_verifiers(shard, None, |verifiers| {
+            session.password_checked(now(), checked, verifiers)
+        })
     }
 
     fn passwords(&self) -> io::Result<&RefCell<PasswordCache>> {
@@ -313,6 +347,19 @@ pub enum LoginError {
     /// Too many passwords are being checked, or the system has no random bytes.
     #[error(transparent)]
     Unverified(#[from] io::Error),
+}
+
+/// Requests a refresh of the issuer's keys if a login failed because its token names an unknown key.
+pub fn report_missing_key(shard: &Rc<Shard>, failure: &LoginFailure) {
+    if !matches!(failure, LoginFailure::Token(TokenError::UnknownKey(_))) {
+        return;
+    }
+    let task_shard = Rc::clone(shard);
+    let notify = async move |shard: Rc<Shard>| shard.service::<Logins>().key_is_missing.notify();
+    shard.spawn(async move {
+        // A shard that has ended needs no keys.
+        let _ = task_shard.on(ShardId(0), notify).await;
+    });
 }
 
 /// Generates the broker's part of a nonce.
@@ -353,13 +400,6 @@ pub fn map_certificate(der: &[u8], mapping: &PrincipalMapping) -> Result<Princip
     let subject = certificate::subject(der).map_err(|error| error.to_string())?;
     let user = mapping.principal(&subject);
     user.ok_or_else(|| format!("no rule in {MAPPING_RULES} matches `{subject}`"))
-}
-
-/// Returns the lifetime of a login outside Kafka listeners, or `None` if it lasts as long as the
-/// connection.
-pub fn lifetime(config: &Config) -> Option<Duration> {
-    let lifetime_ms = lifetime_ms(config, None);
-    (lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms))
 }
 
 /// Returns the lifetime of a login, or 0 if it is unlimited.

@@ -59,15 +59,16 @@ pub(super) struct NativeConnection {
 }
 
 impl Service for NativeConnections {
-    /// Closes the connections of deleted users.
+    /// Closes the connections of deleted users and revoked delegation tokens.
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
-        let is_user_change = |change: &Changed| matches!(change, Changed::User(_));
+        let is_user_change =
+            |change: &Changed| matches!(change, Changed::User(_) | Changed::Tokens);
         if changes.iter().any(is_user_change) {
             self.close_revoked(shard);
         }
     }
 
-    /// Closes the connections of users that were removed from the JAAS configuration.
+    /// Closes the connections of removed JAAS users, and of tokens whose key has changed.
     fn config_reloaded(&self, shard: &Rc<Shard>) {
         self.close_revoked(shard);
     }
@@ -143,7 +144,10 @@ impl NativeConnections {
     fn close_revoked(&self, shard: &Shard) {
         for connection in self.live_connections().iter().filter_map(Weak::upgrade) {
             if connection.login.is_revoked(shard) {
-                login::close(&connection.connection, b"the user was deleted");
+                login::close(
+                    &connection.connection,
+                    b"the user was deleted or the token was revoked",
+                );
             }
         }
     }

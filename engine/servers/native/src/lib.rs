@@ -8,6 +8,7 @@
 
 mod access;
 mod callers;
+mod certificates;
 mod claims;
 mod cluster;
 mod connections;
@@ -92,6 +93,7 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
     let state = shard
         .service::<NativeConnections>()
         .add(&connection, authenticated_broker);
+    state.login().identify(&shard, &connection);
     let order = Rc::<RequestOrder>::default();
     while let Ok((send, recv)) = connection.accept_bi().await {
         if shard.draining().raised().is_some() {

@@ -8,25 +8,18 @@ use base64::prelude::BASE64_STANDARD;
 use millrace_replication::cluster::{Cluster, ScramMechanism};
 use millrace_wire::{LOGIN_HEADER, LOGIN_KEY_LEN};
 
+use super::exchange::Exchange;
 use super::scram::{NONCE_LEN, PendingProof};
-use super::{ClientFirst, Decoy, JaasCheck, JaasUsers, LoginFailure};
+use super::{ClientFirst, Decoy, LoginFailure, Mechanism, Session};
 
 /// A channel-bound login in which the broker has sent the salt and awaits the client's proof.
 #[derive(Debug)]
 pub struct BoundLogin {
     pending: PendingProof,
     mechanism: ScramMechanism,
+    is_token: bool,
     /// The base64-encoded channel binding that the proof must cover.
     binding: String,
-}
-
-/// The result of a successful channel-bound login.
-#[derive(Debug, PartialEq, Eq)]
-pub struct BoundUser {
-    /// The user name.
-    pub name: String,
-    /// The server's final message, which proves that the broker knows the user's credential.
-    pub response: Vec<u8>,
 }
 
 impl BoundLogin {
@@ -46,20 +39,24 @@ impl BoundLogin {
         let bare = bare.ok_or(LoginFailure::Malformed("p=tls-exporter,,n=user,r=nonce"))?;
         let unbound = [b"n,,", bare].concat();
         let first = ClientFirst::parse(&unbound)?;
-        if first.is_token() {
-            return Err(LoginFailure::DelegationToken);
-        }
+        let is_token = first.is_token();
         // Use the user's strongest mechanism. Unknown users get SHA-512, like most real ones.
         let strongest = users.credentials(&first.user).iter();
         let strongest = strongest.map(|strongest| strongest.mechanism).max();
-        let mechanism = strongest.unwrap_or(ScramMechanism::Sha512);
+        let mechanism = strongest
+            .filter(|_| !is_token)
+            .unwrap_or(ScramMechanism::Sha512);
         let stored = |user: &str| users.credential(user, mechanism);
-        let pending = PendingProof::begin(mechanism, &first, stored, decoy, nonce)?;
+        let pending = match is_token {
+            true => PendingProof::for_token(mechanism, &first, decoy, nonce)?,
+            false => PendingProof::begin(mechanism, &first, stored, decoy, nonce)?,
+        };
         let header = [LOGIN_HEADER.as_bytes(), key].concat();
         Ok(Self {
             binding: BASE64_STANDARD.encode(&header),
             pending: pending.with_channel_binding(header),
             mechanism,
+            is_token,
         })
     }
 
@@ -81,34 +78,29 @@ impl BoundLogin {
         self.pending.user()
     }
 
-    /// Handles the final message. `users` is the current metadata.
+    /// Returns whether the client claimed a delegation token.
+    #[must_use]
+    pub fn is_token(&self) -> bool {
+        self.is_token
+    }
+
+    /// Returns the session that verifies the final `message` with [`Session::authenticate`].
     ///
     /// # Errors
-    /// The proof is wrong, or the message is bound to another connection.
-    pub fn finish(&self, message: &[u8], users: &Cluster) -> Result<BoundUser, LoginFailure> {
+    /// The message is bound to another connection.
+    pub fn into_session(self, message: &[u8]) -> Result<Session, LoginFailure> {
         let bound = format!("c={},", self.binding);
         if !message.starts_with(bound.as_bytes()) {
             return Err(LoginFailure::ChannelBindingMismatch);
         }
-        let response = self.pending.finish(message)?;
-        self.pending.check_still_valid(users)?;
-        Ok(BoundUser {
-            response,
-            name: self.pending.user().to_owned(),
-        })
-    }
-
-    /// Returns the check against JAAS users that follows a failure of [`Self::finish`].
-    ///
-    /// # Errors
-    /// Returns `failure` if there are no JAAS users, or if another password would not help.
-    pub fn check_jaas(
-        &self,
-        message: &[u8],
-        failure: LoginFailure,
-        users: &JaasUsers,
-    ) -> Result<JaasCheck, LoginFailure> {
-        JaasCheck::after_failure(failure, &self.pending, message, users)
+        let exchange = match self.is_token {
+            true => Exchange::Delegation(Box::new(self.pending)),
+            false => Exchange::Scram(Box::new(self.pending)),
+        };
+        Ok(Session::continuing(
+            Mechanism::Scram(self.mechanism),
+            exchange,
+        ))
     }
 }
 
@@ -123,21 +115,21 @@ mod tests {
         let begin = |message: &str, key| {
             BoundLogin::begin(message.as_bytes(), key, &users, &decoy, [0; NONCE_LEN])
         };
-        let login = begin("p=tls-exporter,,n=alice,r=abc", &[1; LOGIN_KEY_LEN]).unwrap();
-        assert_eq!(login.claimed_user(), "alice");
-        let server_first = String::from_utf8(login.challenge().to_vec()).unwrap();
+        let login = || begin("p=tls-exporter,,n=alice,r=abc", &[1; LOGIN_KEY_LEN]).unwrap();
+        assert_eq!(login().claimed_user(), "alice");
+        let server_first = String::from_utf8(login().challenge().to_vec()).unwrap();
         let nonces = server_first.split(',').next().unwrap();
         let last = |key: [u8; LOGIN_KEY_LEN]| {
             let header = BASE64_STANDARD.encode([LOGIN_HEADER.as_bytes(), &key].concat());
             let proof = BASE64_STANDARD.encode([0; 64]);
             let last = format!("c={header},{nonces},p={proof}");
-            login.finish(last.as_bytes(), &users)
+            login().into_session(last.as_bytes()).map(drop)
         };
         assert_eq!(
             last([2; LOGIN_KEY_LEN]),
             Err(LoginFailure::ChannelBindingMismatch)
         );
-        assert_eq!(last([1; LOGIN_KEY_LEN]), Err(LoginFailure::UnknownUser));
+        assert_eq!(last([1; LOGIN_KEY_LEN]), Ok(()));
         // A login without this binding could be relayed.
         for message in ["n,,n=alice,r=abc", "p=tls-unique,,n=alice,r=abc", ""] {
             assert!(begin(message, &[1; LOGIN_KEY_LEN]).is_err(), "{message}");

@@ -4,7 +4,7 @@ use super::delegated::{TokenCheck, TokenProof};
 use super::exchange::{Authenticated, UserSource};
 use super::password::{CheckedPlain, PlainCheck};
 use super::scram::PendingProof;
-use super::{BoundUser, JaasUsers, LoginFailure, Verifiers};
+use super::{JaasUsers, LoginFailure, Verifiers};
 use crate::{Now, Secret};
 
 /// A pending password check, which is too slow to run on a shard.
@@ -25,19 +25,27 @@ pub struct CheckedPassword(Checked);
 #[derive(Debug)]
 enum Checked {
     Plain(CheckedPlain),
-    Jaas(Result<BoundUser, LoginFailure>),
+    Jaas(Result<JaasLogin, LoginFailure>),
     Token(Result<Box<TokenProof>, LoginFailure>),
 }
 
 /// A pending check of a SCRAM proof against JAAS passwords. The keys are derived with the salt that
 /// the client already has, so the challenge does not reveal which JAAS users exist.
 #[derive(Debug)]
-pub struct JaasCheck {
+pub(super) struct JaasCheck {
     pending: PendingProof,
     message: Vec<u8>,
     passwords: Vec<Secret>,
     /// The failure of the check against the cluster's users.
     failure: LoginFailure,
+}
+
+/// A JAAS user whose proof is valid.
+#[derive(Debug)]
+struct JaasLogin {
+    name: String,
+    /// The server's final message, which proves that the broker knows the password.
+    response: Vec<u8>,
 }
 
 impl PasswordCheck {
@@ -80,7 +88,7 @@ impl CheckedPassword {
             }
             Checked::Token(proof) => proof?.verdict(now, verifiers),
             Checked::Jaas(checked) => {
-                let BoundUser { name, response } = checked?;
+                let JaasLogin { name, response } = checked?;
                 if !verifiers.jaas_users.contains(&name) {
                     return Err(LoginFailure::UnknownUser);
                 }
@@ -121,7 +129,7 @@ impl JaasCheck {
     ///
     /// # Errors
     /// The proof matches none of the user's passwords.
-    pub fn run(self) -> Result<BoundUser, LoginFailure> {
+    fn run(self) -> Result<JaasLogin, LoginFailure> {
         if self.passwords.is_empty() {
             std::hint::black_box(self.pending.with_password(None));
             return Err(self.failure);
@@ -131,7 +139,7 @@ impl JaasCheck {
             pending.finish(&self.message).ok()
         };
         let response = self.passwords.iter().find_map(finish);
-        Ok(BoundUser {
+        Ok(JaasLogin {
             response: response.ok_or(LoginFailure::WrongPassword)?,
             name: self.pending.user().to_owned(),
         })

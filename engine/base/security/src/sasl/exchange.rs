@@ -33,9 +33,6 @@ pub enum LoginFailure {
         "the login is bound to another TLS connection: the connection to this broker may have been intercepted"
     )]
     ChannelBindingMismatch,
-    /// A native client sent a delegation token.
-    #[error("the native protocol does not accept delegation tokens")]
-    DelegationToken,
     /// The broker has no key for delegation tokens.
     #[error("delegation.token.secret.key is not set")]
     DelegationDisabled,

@@ -36,8 +36,8 @@ mod scram;
 mod scram_message;
 mod session;
 
-pub use bound::{BoundLogin, BoundUser};
-pub use check::{CheckedPassword, JaasCheck, PasswordCheck};
+pub use bound::BoundLogin;
+pub use check::{CheckedPassword, PasswordCheck};
 pub use client::{ClientCredentials, ClientLogin};
 pub use delegated::{DelegationVerifier, TokenLogin};
 pub use exchange::LoginFailure;

@@ -167,6 +167,18 @@ impl Session {
         }
     }
 
+    /// Creates a session whose login has begun outside the Kafka protocol.
+    pub(super) const fn continuing(mechanism: Mechanism, exchange: Exchange) -> Self {
+        Self {
+            state: State::LoggingIn {
+                mechanism,
+                exchange,
+                previous: None,
+            },
+            is_unframed: false,
+        }
+    }
+
     /// Decides how to handle a request with this API key and version. Call it before decoding, so
     /// that only three APIs are ever decoded for unauthenticated clients.
     pub fn admit(&mut self, now: Now, key: i16, version: i16) -> Admission {

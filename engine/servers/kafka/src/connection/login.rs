@@ -29,14 +29,13 @@ use millrace_model::ErrorCode;
 use millrace_net::tls::ClientAuth;
 use millrace_operations::operations::Protocol;
 use millrace_operations::operations::delegation_tokens::LoginKind;
-use millrace_operations::operations::logins::Logins;
+use millrace_operations::operations::logins::{CERTIFICATE, DELEGATION_TOKEN, Logins};
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_security::sasl::{
     Admission, AuthenticateResponse, CloseReason, HandshakeResponse, LoginFailure, Mechanism,
     Progress, Session, TokenLogin,
 };
-use millrace_security::token::TokenError;
 use millrace_security::{Now, Principal};
 use millrace_shard::audit::Attempt;
 use millrace_shard::clock;
@@ -47,20 +46,10 @@ use super::frames::{Frame, Frames, ReadEnd, Sender};
 use super::{Connection, StopReason};
 use crate::context::RequestContext;
 use crate::dispatch::{self, Decoded};
-use crate::{issuer, logins};
+use crate::logins;
 
 /// Time allowed from a client's first byte to the end of its login.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The mechanism name logged for certificate authentication.
-const CERTIFICATE: &str = "certificate";
-
-/// The mechanism name logged for a successful login with a delegation token.
-const DELEGATION_TOKEN: &str = "delegation-token";
-
-/// How long a token login waits for the issuer's keys, which are missing only after a reload has
-/// added the issuer. The connection is then closed without an error code, so that the client retries.
-const KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The authentication state of a connection. It moves with the connection.
 pub(super) struct Login {
@@ -346,7 +335,9 @@ impl Connection {
     /// Handles a message of the mechanism. Breaks if the credentials cannot be verified now,
     /// because clients treat every error code of a login as final.
     async fn authenticate(&self, message: &[u8]) -> ControlFlow<StopReason, AuthenticateResponse> {
-        if self.attempted_mechanism() == Some(Mechanism::OauthBearer) && !self.wait_for_keys().await
+        let logins = self.shard.service::<Logins>();
+        if self.attempted_mechanism() == Some(Mechanism::OauthBearer)
+            && !logins.wait_for_keys(&self.shard).await
         {
             let peer = self.socket.peer();
             millrace_log::debug!(%peer, "closed a Kafka connection because the token issuer's keys are not loaded");
@@ -359,16 +350,6 @@ impl Connection {
                 ControlFlow::Break(StopReason::Close)
             }
         }
-    }
-
-    /// Waits for the keys of the configured issuer. Returns whether a token can be verified.
-    async fn wait_for_keys(&self) -> bool {
-        let logins = self.shard.service::<Logins>();
-        let can_verify = || logins.accepts_tokens() || !self.shard.access().setup().has_issuer;
-        if !can_verify() {
-            or(logins.keys_changed(), sleep(KEYS_TIMEOUT)).await;
-        }
-        can_verify()
     }
 
     async fn verify(&self, message: &[u8]) -> io::Result<AuthenticateResponse> {
@@ -443,9 +424,7 @@ impl Connection {
         let claimed = self.handoff.borrow().login.claimed.clone();
         let attempt = self.attempt(Some(&claimed), mechanism);
         self.shard.audit().record_failed_login(attempt, failure);
-        if let LoginFailure::Token(TokenError::UnknownKey(_)) = failure {
-            issuer::report_missing_key(&self.shard);
-        }
+        logins::report_missing_key(&self.shard, failure);
     }
 }
 

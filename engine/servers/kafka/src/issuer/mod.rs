@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_model::ShardId;
 use millrace_operations::operations::logins::Logins;
 use millrace_runtime::sleep;
 use millrace_security::token::{IssuerSettings, KeyRefresh, KeySet, KeySetSource, TokenVerifier};
@@ -29,7 +28,6 @@ const REPEAT_ERROR_MS: u64 = 60_000;
 #[derive(Default)]
 pub(crate) struct Issuer {
     configured: Notify,
-    key_is_missing: Notify,
 }
 
 impl Issuer {
@@ -37,22 +35,6 @@ impl Issuer {
     pub(super) fn configured(&self) {
         self.configured.notify();
     }
-}
-
-/// Requests a key refresh because a token refers to an unknown key.
-pub(super) fn report_missing_key(shard: &Rc<Shard>) {
-    let task_shard = Rc::clone(shard);
-    let notify = async move |shard: Rc<Shard>| {
-        shard
-            .service::<KafkaShard>()
-            .issuer()
-            .key_is_missing
-            .notify()
-    };
-    shard.spawn(async move {
-        // A shard that has ended needs no keys.
-        let _ = task_shard.on(ShardId(0), notify).await;
-    });
 }
 
 /// The keys in use, and their origin.
@@ -163,11 +145,7 @@ async fn refresh_keys(
 /// Waits until the next load is due, which a token with an unknown key can bring forward.
 async fn until_due(shard: &Shard, refresh: &mut KeyRefresh, now: &impl Fn() -> u64) {
     while let remaining_ms @ 1.. = refresh.due_ms().saturating_sub(now()) {
-        let missing = shard
-            .service::<KafkaShard>()
-            .issuer()
-            .key_is_missing
-            .notified();
+        let missing = shard.service::<Logins>().key_is_missing();
         let due = async {
             sleep(Duration::from_millis(remaining_ms)).await;
             false
