@@ -132,10 +132,13 @@ impl Client {
         self.isolation_level
     }
 
-    /// Returns whether the client logs in to brokers with credentials.
+    /// Returns whether the client authenticates with credentials, a token or a certificate.
     #[must_use]
     pub fn is_logged_in(&self) -> bool {
-        self.shared().options.credentials.is_some()
+        let Shared {
+            options, security, ..
+        } = &**self.shared();
+        options.credentials.is_some() || security.tokens.is_some() || security.certificate.is_some()
     }
 
     /// Connects to the broker.
@@ -144,7 +147,7 @@ impl Client {
     /// [`ClientError::Connect`], [`ClientError::CertificateChanged`],
     /// [`ClientError::CertificateUntrusted`], [`ClientError::TrustFile`].
     pub async fn connect(options: ConnectOptions) -> Result<Self, ClientError> {
-        Self::connect_with(options, Vec::new()).await
+        Self::connect_with(Shared::new(options, Vec::new())).await
     }
 
     /// Connects to the first of these brokers that responds.
@@ -166,14 +169,11 @@ impl Client {
     /// The errors of [`Client::connect`], [`ClientError::UnknownHost`], and
     /// [`ClientError::Options`] if the list is empty or malformed.
     pub async fn connect_to(brokers: &str, options: ConnectOptions) -> Result<Self, ClientError> {
-        Self::connect_with(options, Bootstrap::parse_list(brokers)?).await
+        Self::connect_with(Shared::new(options, Bootstrap::parse_list(brokers)?)).await
     }
 
-    async fn connect_with(
-        options: ConnectOptions,
-        bootstrap: Vec<Bootstrap>,
-    ) -> Result<Self, ClientError> {
-        let links = Links::connect(Arc::new(Shared::new(options, bootstrap))).await?;
+    pub(crate) async fn connect_with(shared: Shared) -> Result<Self, ClientError> {
+        let links = Links::connect(Arc::new(shared)).await?;
         Ok(Self {
             retry_timeout: links.shared().options.request_timeout,
             links: Arc::new(links),

@@ -18,12 +18,13 @@ const PASSWORD_VARIABLE: &str = "MILLRACE_PASSWORD";
 /// Permission bits for group and others.
 const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
-/// A user name and password. The password is never formatted and never leaves the process; the
-/// broker receives only a proof.
+/// A user name and password, or a delegation token. The secret is never formatted and never leaves
+/// the process; the broker receives only a proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
     pub(crate) user: String,
     pub(crate) password: Secret,
+    pub(crate) is_delegation_token: bool,
 }
 
 impl Credentials {
@@ -33,7 +34,29 @@ impl Credentials {
         Self {
             user: user.into(),
             password: Secret::from(password.into()),
+            is_delegation_token: false,
         }
+    }
+
+    /// Creates credentials from the ID of a delegation token and its HMAC in Base64, as
+    /// `kafka-delegation-tokens.sh` prints them. The client acts as the token's owner.
+    #[must_use]
+    pub fn delegation_token(id: impl Into<String>, hmac: impl Into<String>) -> Self {
+        Self {
+            is_delegation_token: true,
+            ..Self::new(id, hmac)
+        }
+    }
+
+    /// Reads the `id:hmac` of a delegation token from a file that only its owner can access.
+    ///
+    /// # Errors
+    /// Same as [`Credentials::from_file`].
+    pub fn delegation_token_from_file(file: impl AsRef<Path>) -> Result<Self, ClientError> {
+        Ok(Self {
+            is_delegation_token: true,
+            ..Self::from_file(file)?
+        })
     }
 
     /// Reads `name:password` from a file that only its owner can access.
@@ -52,7 +75,11 @@ impl Credentials {
         let parts = Secret::new(line).name_and_password();
         let (user, password) =
             parts.ok_or_else(|| reject("the file has no name:password line".to_owned()))?;
-        Ok(Self { user, password })
+        Ok(Self {
+            user,
+            password,
+            is_delegation_token: false,
+        })
     }
 
     /// Reads credentials from the file in `MILLRACE_CREDENTIALS` (see [`Credentials::from_file`]),

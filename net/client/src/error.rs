@@ -123,6 +123,12 @@ pub enum ClientError {
         /// The problem with its value.
         reason: String,
     },
+    /// A callback of an [`crate::AsyncRebalanceListener`] failed.
+    #[error("rebalance listener: {reason}")]
+    Callback {
+        /// The callback and its error.
+        reason: String,
+    },
     /// The producer, consumer or client was closed.
     #[error("closed")]
     Closed,

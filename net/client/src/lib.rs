@@ -53,7 +53,9 @@ compile_error!("millrace-client needs a runtime: enable the feature `tokio` or `
 
 mod access;
 mod bootstrap;
+mod builder;
 mod client;
+mod client_certificate;
 mod cluster;
 mod consumer;
 mod control;
@@ -75,9 +77,13 @@ mod queue;
 mod reason;
 mod retry;
 mod runtime;
+mod session;
+mod setters;
 mod socket;
 mod streams;
+mod system_roots;
 mod tls;
+mod tokens;
 mod topic_watch;
 mod topics;
 mod transactions;
@@ -85,6 +91,7 @@ mod transport;
 mod watch;
 
 pub use bootstrap::broker_addresses;
+pub use builder::ClientBuilder;
 pub use client::{Client, FoundOffset};
 pub use consumer::{
     Consumer, ConsumerOptions, ConsumerRecord, OffsetReset, RecordHeader, RecordStream,
@@ -92,8 +99,8 @@ pub use consumer::{
 pub use credentials::Credentials;
 pub use error::{CertificateChange, ClientError};
 pub use group::{
-    CommitMode, GroupConsumer, GroupOptions, GroupPartition, GroupRecord, PartitionLag,
-    RebalanceListener,
+    Assignment, AsyncRebalanceListener, CallbackResult, CommitMode, GroupConsumer, GroupOptions,
+    GroupPartition, GroupRecord, PartitionLag, RebalanceListener, Revocation,
 };
 pub use isolation::IsolationLevel;
 pub use known_brokers::{KnownBroker, KnownBrokers};

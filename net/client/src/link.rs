@@ -14,9 +14,10 @@ use crate::bootstrap::Bootstrap;
 use crate::directory::{MetadataCache, ShardAddress};
 use crate::hosts::Hosts;
 use crate::leader_lookups::LeaderLookups;
-use crate::login::{self, KeyCache};
+use crate::login::KeyCache;
 use crate::producer::Outstanding;
 use crate::runtime::{Either, Runtime, race};
+use crate::session::{Security, Session};
 use crate::socket::UnreachableSender;
 use crate::tls::CertificateCheck;
 use crate::topic_watch::TopicWatches;
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) bootstrap: Vec<Bootstrap>,
     pub(crate) outstanding: Outstanding,
     pub(crate) login_keys: KeyCache,
+    pub(crate) security: Security,
     pub(crate) leader_lookups: LeaderLookups,
     pub(crate) topic_watches: TopicWatches,
     metadata_cache: std::sync::Mutex<MetadataCache>,
@@ -50,6 +52,7 @@ impl Shared {
             bootstrap,
             outstanding: Outstanding::default(),
             login_keys: KeyCache::default(),
+            security: Security::default(),
             leader_lookups: LeaderLookups::default(),
             topic_watches: TopicWatches::default(),
             metadata_cache: std::sync::Mutex::default(),
@@ -144,7 +147,7 @@ struct Endpoints {
 #[derive(Debug, Default)]
 struct State {
     connection: Option<quinn::Connection>,
-    _watch: Option<Watch>,
+    _guards: Option<(Watch, Session)>,
     /// Consecutive failed connection attempts.
     failures: u32,
     /// The earliest time for the next attempt.
@@ -205,10 +208,10 @@ impl Link {
             self.remote.runtime.sleep_until(at).await;
         }
         match self.connect().await {
-            Ok((connection, watch)) => {
+            Ok((connection, guards)) => {
                 *state = State {
                     connection: Some(connection.clone()),
-                    _watch: Some(watch),
+                    _guards: Some(guards),
                     ..State::default()
                 };
                 Ok(connection)
@@ -239,18 +242,16 @@ impl Link {
         }
     }
 
-    async fn connect(&self) -> Result<(quinn::Connection, Watch), ClientError> {
+    async fn connect(&self) -> Result<(quinn::Connection, (Watch, Session)), ClientError> {
         let (endpoint, unreachable) = self.new_endpoint()?;
         let connection = self.handshake(&endpoint, &unreachable).await?;
-        if let Some(credentials) = &self.remote.options.credentials {
-            login::log_in(&self.remote, &connection, credentials).await?;
-        }
+        let session = Session::open(&self.remote, &connection).await?;
         if let Some(client_id) = &self.remote.options.client_id {
             self.send_client_id(&connection, client_id).await?;
         }
         self.fetch_broker_info(&connection).await?;
         let watch = self.watch(&connection, endpoint, &unreachable)?;
-        Ok((connection, watch))
+        Ok((connection, (watch, session)))
     }
 
     /// Opens a new connection and completes the handshake.
@@ -261,7 +262,7 @@ impl Link {
     ) -> Result<quinn::Connection, ClientError> {
         let (options, broker) = (&self.remote.options, self.addr());
         let hosts = self.remote.hosts(broker);
-        let check = CertificateCheck::new(&options.trust, broker, hosts)?;
+        let check = CertificateCheck::new(&self.remote, broker, hosts)?;
         let failed = |reason: String| ClientError::Connect { broker, reason };
         let name = broker.ip().to_string();
         let mut port_closed = unreachable.subscribe();
@@ -372,7 +373,7 @@ impl Link {
     ) -> Result<Watch, ClientError> {
         let remote = &self.remote;
         let hosts = remote.hosts(self.addr());
-        let check = CertificateCheck::new(&remote.options.trust, self.addr(), hosts)?;
+        let check = CertificateCheck::new(remote, self.addr(), hosts)?;
         let probe = Probe {
             endpoint,
             config: self.client_config(&check),

@@ -3,12 +3,14 @@
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millrace_model::{ErrorCode, Secret};
 use millrace_wire::{
-    LOGIN_HEADER, LOGIN_KEY_LABEL, LOGIN_KEY_LEN, LoginAnswer, LoginMessage, Request, Response,
+    LOGIN_DELEGATED, LOGIN_HEADER, LOGIN_KEY_LABEL, LOGIN_KEY_LEN, LOGIN_LIFETIME, LOGIN_REAUTH,
+    LOGIN_WRONG_PASSWORD, LoginAnswer, LoginMessage, Request, Response,
 };
 use ring::{digest, hmac, pbkdf2};
 use rustls::crypto::ring::default_provider;
@@ -23,6 +25,9 @@ const ITERATIONS: RangeInclusive<u32> = 4_096..=1_000_000;
 
 /// Random bytes in a nonce. This length needs no Base64 padding.
 const NONCE_LEN: usize = 24;
+
+/// Longer sessions are renewed as if they had this lifetime, which cannot overflow a clock.
+const LIFETIME_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The keys derived for the last login. They are cached because the broker sends the same salt on
 /// all of a client's connections.
@@ -44,20 +49,27 @@ struct Challenge {
     iterations: NonZeroU32,
 }
 
-/// Logs in on a new connection. Also succeeds if the broker does not require or support logins.
+/// Logs in, and returns the lifetime of the session if the broker reports one. A password is not
+/// needed if the broker does not require or support logins.
 pub(crate) async fn log_in(
     remote: &Arc<Remote>,
     connection: &quinn::Connection,
     credentials: &Credentials,
-) -> Result<(), ClientError> {
+) -> Result<Option<Duration>, ClientError> {
     let nonce = nonce()?;
-    let first = format!("n={},r={nonce}", escaped(&credentials.user));
-    let server_first = match send_login(remote, connection, format!("{LOGIN_HEADER}{first}")).await
-    {
+    let mut first = format!("n={},r={nonce},{LOGIN_REAUTH}", escaped(&credentials.user));
+    if credentials.is_delegation_token {
+        first = format!("{first},{LOGIN_DELEGATED}");
+    }
+    let message = format!("{LOGIN_HEADER}{first}").into_bytes();
+    let server_first = match send_login(remote, connection, message).await {
         Ok(server_first) => server_first,
+        Err(error) if credentials.is_delegation_token => {
+            return Err(unsupported_by_older_broker("delegation tokens")(error));
+        }
         Err(ClientError::Broker { code, message }) if needs_no_login(code) => {
             tracing::debug!(message, "the broker does not require authentication");
-            return Ok(());
+            return Ok(None);
         }
         Err(error) => return Err(error),
     };
@@ -78,17 +90,46 @@ pub(crate) async fn log_in(
     let pairs = signature.iter().zip(keys.client.expose());
     let proof: Vec<u8> = pairs.map(|(byte, other)| byte ^ other).collect();
     let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));
-    let response = send_login(remote, connection, last)
+    let response = send_login(remote, connection, last.into_bytes())
         .await
         .map_err(|error| with_hint(error, credentials))?;
     let expected = functions.hmac(keys.server.expose(), messages.as_bytes());
     let expected = format!("v={}", BASE64_STANDARD.encode(expected));
-    match response.message == expected.as_bytes() {
-        true => Ok(()),
+    let response = text(&response.message)?;
+    let (signature, lifetime) = response.split_once(',').unwrap_or((response, ""));
+    match signature == expected {
+        true => parse_lifetime(lifetime.as_bytes()),
         false => Err(ClientError::Protocol(format!(
             "the SCRAM server signature is invalid for user {}",
             credentials.user
         ))),
+    }
+}
+
+/// Finds the lifetime of a session among the comma-separated attributes of a final answer.
+pub(crate) fn parse_lifetime(attributes: &[u8]) -> Result<Option<Duration>, ClientError> {
+    let mut attributes = text(attributes)?.split(',');
+    let Some(millis) = attributes.find_map(|it| it.strip_prefix(LOGIN_LIFETIME)) else {
+        return Ok(None);
+    };
+    let millis = millis.parse().map_err(|_| malformed())?;
+    Ok(Some(Duration::from_millis(millis).min(LIFETIME_MAX)))
+}
+
+/// Returns a function that explains how a broker that knows only passwords rejects another method.
+pub(crate) fn unsupported_by_older_broker(method: &str) -> impl Fn(ClientError) -> ClientError {
+    move |error| match &error {
+        ClientError::Broker { code, message }
+            if needs_no_login(*code) || message == LOGIN_WRONG_PASSWORD =>
+        {
+            ClientError::Broker {
+                code: ErrorCode::UnsupportedSaslMechanism,
+                message: format!(
+                    "this release of the broker does not accept {method} from native clients; upgrade it, or log in with a password"
+                ),
+            }
+        }
+        _ => error,
     }
 }
 
@@ -112,12 +153,12 @@ fn needs_no_login(code: ErrorCode) -> bool {
     )
 }
 
-async fn send_login(
+pub(crate) async fn send_login(
     remote: &Arc<Remote>,
     connection: &quinn::Connection,
-    message: String,
+    message: Vec<u8>,
 ) -> Result<LoginAnswer, ClientError> {
-    let request = Request::Login(Box::new(LoginMessage(message.into_bytes())));
+    let request = Request::Login(Box::new(LoginMessage(message)));
     match control::exchange(remote, connection, &request).await? {
         Response::Login(response) => Ok(*response),
         other => Err(control::unexpected(other)),
@@ -167,7 +208,7 @@ fn text(message: &[u8]) -> Result<&str, ClientError> {
 }
 
 fn malformed() -> ClientError {
-    ClientError::Protocol("malformed SCRAM message".to_owned())
+    ClientError::Protocol("malformed login message".to_owned())
 }
 
 impl KeyCache {
@@ -252,6 +293,26 @@ mod tests {
             assert!(parse_challenge(1, invalid).is_none(), "{invalid}");
         }
         assert_eq!(escaped("a=b,c"), "a=3Db=2Cc");
+    }
+
+    #[test]
+    fn the_rejections_of_an_older_broker_are_explained() {
+        let explained = |code, message: &str| {
+            let message = message.to_owned();
+            unsupported_by_older_broker("tokens")(ClientError::Broker { code, message }).code()
+        };
+        let failed = ErrorCode::SaslAuthenticationFailed;
+        for (code, message) in [
+            (failed, "invalid user name or password"),
+            (ErrorCode::IllegalSaslState, ""),
+            (ErrorCode::InvalidRequest, ""),
+        ] {
+            assert_eq!(
+                explained(code, message),
+                ErrorCode::UnsupportedSaslMechanism
+            );
+        }
+        assert_eq!(explained(failed, "the token is invalid"), failed);
     }
 
     /// RFC 7677, section 3.

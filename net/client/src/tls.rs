@@ -3,13 +3,14 @@
 //! The handshake signature is always verified, which proves that the broker holds the certificate's
 //! key. For a certificate trusted by fingerprint, names, dates and issuers are ignored. A CA-issued
 //! certificate must be within its validity period and name either a Millrace broker ([`PeerName`])
-//! or a host that the client is contacting.
+//! or a host that the client is contacting. With the system's CAs, only such a host counts, and not
+//! the address that it resolves to, because public CAs also sign for an attacker's address.
 //!
 //! A pinned broker with a different certificate is rejected, unless the same user runs it on this
 //! machine ([`own_broker`]).
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millrace_model::text::hex;
@@ -18,12 +19,14 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
 use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::error::CertificateChange;
 use crate::known_brokers::{self, Pin};
+use crate::link::Shared;
 use crate::{ClientError, Trust, own_broker};
 
 /// The error for TLS 1.2 signatures. QUIC supports only TLS 1.3.
@@ -50,6 +53,8 @@ enum ExpectedCertificate {
     Fingerprint([u8; 32]),
     /// A certificate in this file, or one issued by a CA in it.
     File(PathBuf, Vec<[u8; 32]>, Arc<RootCertStore>),
+    /// A certificate that one of the system's CAs has issued for the host.
+    System(Arc<RootCertStore>),
 }
 
 impl ExpectedCertificate {
@@ -65,10 +70,7 @@ impl ExpectedCertificate {
                     file: file.clone(),
                     reason,
                 };
-                let certificates = std::fs::read(file)
-                    .map_err(|error| error.to_string())
-                    .and_then(|content| certificates_in(&content))
-                    .map_err(file_error)?;
+                let certificates = read_certificates(file).map_err(file_error)?;
                 let fingerprints = certificates.iter().map(certificate_fingerprint).collect();
                 let mut authorities = RootCertStore::empty();
                 for certificate in certificates.into_iter().filter(is_ca) {
@@ -87,8 +89,14 @@ impl ExpectedCertificate {
             Self::Pinned(_, pin) => pin.fingerprint == *fingerprint,
             Self::Fingerprint(expected) => expected == fingerprint,
             Self::File(_, expected, _) => expected.contains(fingerprint),
+            Self::System(_) => false,
         }
     }
+}
+
+/// Reads the certificates in a file. The result is not empty.
+pub(crate) fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    certificates_in(&std::fs::read(file).map_err(|error| error.to_string())?)
 }
 
 /// Parses a certificate file: PEM, with or without a byte order mark, or a single DER certificate.
@@ -153,6 +161,8 @@ pub(crate) struct CertificateCheck {
     /// The broker's host names, from the bootstrap list and the metadata.
     hosts: Vec<String>,
     expected: ExpectedCertificate,
+    /// The certificate that the client presents.
+    own_certificate: Option<Arc<CertifiedKey>>,
     presented: Mutex<Option<PresentedCertificate>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -160,16 +170,21 @@ pub(crate) struct CertificateCheck {
 impl CertificateCheck {
     /// Loads the trust files. Each attempt rereads them, so manual fixes take effect.
     pub(crate) fn new(
-        trust: &Trust,
+        shared: &Shared,
         broker: SocketAddr,
         hosts: Vec<String>,
     ) -> Result<Arc<Self>, ClientError> {
-        let expected = ExpectedCertificate::read(trust, broker)?;
+        let expected = match &shared.security.system_roots {
+            Some(roots) => ExpectedCertificate::System(Arc::clone(roots)),
+            None => ExpectedCertificate::read(&shared.options.trust, broker)?,
+        };
+        let own_certificate = shared.security.certificate.as_ref();
         let algorithms = ring::default_provider().signature_verification_algorithms;
         Ok(Arc::new(Self {
             broker,
             hosts,
             expected,
+            own_certificate: own_certificate.map(|it| it.current()),
             presented: Mutex::new(None),
             algorithms,
         }))
@@ -179,12 +194,15 @@ impl CertificateCheck {
     pub(crate) fn config(self: &Arc<Self>) -> rustls::ClientConfig {
         let provider = Arc::new(provider());
         let verifier: Arc<dyn ServerCertVerifier> = Arc::<Self>::clone(self);
-        let mut config = rustls::ClientConfig::builder_with_provider(provider)
+        let builder = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("the ring provider supports TLS 1.3")
             .dangerous()
-            .with_custom_certificate_verifier(verifier)
-            .with_no_client_auth();
+            .with_custom_certificate_verifier(verifier);
+        let mut config = match self.own_certificate.clone() {
+            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+            None => builder.with_no_client_auth(),
+        };
         config.alpn_protocols = vec![millrace_wire::ALPN.to_vec()];
         config
     }
@@ -234,6 +252,9 @@ impl CertificateCheck {
             ExpectedCertificate::File(file, _, _) => {
                 untrusted(format!("a certificate in {}; {reason}", file.display()))
             }
+            ExpectedCertificate::System(_) => {
+                untrusted(format!("a certificate from a CA of the system; {reason}"))
+            }
         })
     }
 
@@ -259,22 +280,20 @@ impl CertificateCheck {
         match &self.expected {
             ExpectedCertificate::Pinned(..) if own_broker::is_own(self.broker) => Ok(()),
             ExpectedCertificate::File(_, _, authorities) if !authorities.is_empty() => {
-                let parsed =
-                    ParsedCertificate::try_from(certificate).map_err(|error| error.to_string())?;
-                verify_server_cert_signed_by_trust_anchor(
-                    &parsed,
-                    authorities,
-                    intermediates,
-                    now,
-                    self.algorithms.all,
-                )
-                .map_err(|error| format!("CA verification failed: {error}"))?;
+                let parsed = self.verify_chain(certificate, intermediates, authorities, now)?;
                 match self.matches_host(&parsed) || has_broker_name(certificate) {
                     true => Ok(()),
                     false => Err(format!(
                         "the certificate is signed by a CA in the file, but is not valid for {}",
                         self.names().join(", ")
                     )),
+                }
+            }
+            ExpectedCertificate::System(authorities) => {
+                let parsed = self.verify_chain(certificate, intermediates, authorities, now)?;
+                match self.matches_host(&parsed) {
+                    true => Ok(()),
+                    false => Err(format!("it is not valid for {}", self.names().join(", "))),
                 }
             }
             ExpectedCertificate::File(..) => {
@@ -284,9 +303,30 @@ impl CertificateCheck {
         }
     }
 
+    fn verify_chain<'a>(
+        &self,
+        certificate: &'a CertificateDer<'a>,
+        intermediates: &[CertificateDer<'_>],
+        authorities: &RootCertStore,
+        now: UnixTime,
+    ) -> Result<ParsedCertificate<'a>, String> {
+        let parsed = ParsedCertificate::try_from(certificate).map_err(|error| error.to_string())?;
+        let algorithms = self.algorithms.all;
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            authorities,
+            intermediates,
+            now,
+            algorithms,
+        )
+        .map_err(|error| format!("CA verification failed: {error}"))?;
+        Ok(parsed)
+    }
+
     fn names(&self) -> Vec<String> {
-        let ip = self.broker.ip().to_string();
-        self.hosts.iter().cloned().chain([ip]).collect()
+        let is_system = matches!(self.expected, ExpectedCertificate::System(_));
+        let ip = (!is_system).then(|| self.broker.ip().to_string());
+        self.hosts.iter().cloned().chain(ip).collect()
     }
 
     fn matches_host(&self, certificate: &ParsedCertificate<'_>) -> bool {

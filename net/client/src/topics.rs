@@ -1,9 +1,9 @@
 //! Admin requests for topics.
 
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, TopicId};
-use millrace_wire::{Request, Response, TopicDescription};
+use millrace_wire::{OffsetSpec, Request, Response, TopicDescription};
 
-use crate::{Client, ClientError, control};
+use crate::{Client, ClientError, FoundOffset, control};
 
 impl Client {
     /// Creates a topic and returns its id. `partitions` defaults to the broker's `num.partitions`.
@@ -119,6 +119,34 @@ impl Client {
         }
         let topic = metadata.id;
         Ok(LogId { topic, partition })
+    }
+
+    /// Like [`Self::list_offset`], by topic name. Each call also requests the topic's metadata.
+    ///
+    /// # Errors
+    /// The errors of [`Self::log_id`] and [`Self::list_offset`].
+    pub async fn list_offset_by_name(
+        &self,
+        topic: &str,
+        partition: PartitionId,
+        at: OffsetSpec,
+    ) -> Result<FoundOffset, ClientError> {
+        let log = self.log_id(topic, partition).await?;
+        self.list_offset(log, at).await
+    }
+
+    /// Like [`Self::delete_records`], by topic name.
+    ///
+    /// # Errors
+    /// The errors of [`Self::log_id`] and [`Self::delete_records`].
+    pub async fn delete_records_by_name(
+        &self,
+        topic: &str,
+        partition: PartitionId,
+        before: Option<Offset>,
+    ) -> Result<Offset, ClientError> {
+        let log = self.log_id(topic, partition).await?;
+        self.delete_records(log, before).await
     }
 
     /// Advances the log start offset to `before`, or to the high watermark if `None`. Returns the

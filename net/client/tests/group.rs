@@ -6,6 +6,8 @@
     reason = "in tests a panic is the report"
 )]
 
+mod callbacks;
+
 use crate::fake;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,4 +1,4 @@
-//! A certificate authority that issues valid and invalid broker certificates.
+//! A certificate authority that issues valid and invalid certificates.
 
 use millrace_wire::PeerName;
 use rcgen::{
@@ -51,7 +51,17 @@ impl CertificateAuthority {
     pub fn issue(&self, names: &[PeerName], expiry: Expiry) -> Files {
         let mut sans: Vec<String> = names.iter().map(PeerName::to_string).collect();
         sans.push("localhost".to_owned());
-        let mut params = CertificateParams::new(sans).unwrap();
+        self.sign(CertificateParams::new(sans).unwrap(), expiry)
+    }
+
+    /// Issues a client certificate with the subject `CN=name`.
+    pub fn user(&self, name: &str, expiry: Expiry) -> Files {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        self.sign(params, expiry)
+    }
+
+    fn sign(&self, mut params: CertificateParams, expiry: Expiry) -> Files {
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,

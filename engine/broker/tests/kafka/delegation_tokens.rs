@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use millrace_client::Credentials;
 use millrace_engine::config::Config;
 use millrace_kafka::*;
 use millrace_model::ErrorCode;
@@ -12,6 +13,8 @@ use ring::{digest, hmac, pbkdf2};
 use crate::client::{Kafka, batch, produce_request, single_result};
 use crate::listeners::cluster::start_three;
 use crate::logins::{connect, connect_as, delete_password, set_password};
+use crate::native_certificates::{assert_refused, builder};
+use crate::native_tokens::final_error;
 use crate::quotas::set_quota;
 use crate::rig::Rig;
 
@@ -341,4 +344,31 @@ fn a_new_token_is_accepted_by_every_broker() {
     let rigs = start_three(enable_tokens);
     let token = create(&mut users(&rigs[0])[1], creation(None, &[])).unwrap();
     assert!(rigs.iter().rev().all(|rig| log_in(rig, &token).is_some()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_native_client_acts_as_the_owner_until_the_token_is_removed() {
+    let rig = Rig::start_with(enable_tokens);
+    let [admin, alice, _] = &mut users(&rig);
+    let [of_admin, of_alice] =
+        [&mut *admin, alice].map(|it| create(it, creation(None, &[])).unwrap());
+    let with = |id: &Token, hmac: &Token| {
+        let hmac = BASE64_STANDARD.encode(hmac.hmac.expose());
+        builder(&rig).credentials(Credentials::delegation_token(&id.token_id, hmac))
+    };
+    let client = with(&of_alice, &of_alice).connect().await.unwrap();
+    let denied = client.create_topic("t", None, &[]).await.unwrap_err();
+    assert!(denied.to_string().contains("User:alice"), "{denied}");
+    let rejected = ErrorCode::SaslAuthenticationFailed;
+    assert_refused(
+        with(&of_admin, &of_alice),
+        rejected,
+        "delegation token is invalid",
+    )
+    .await;
+
+    let client = with(&of_admin, &of_admin).connect().await.unwrap();
+    client.create_topic("t", None, &[]).await.unwrap();
+    expire(admin, &of_admin, -1).unwrap();
+    assert_eq!(final_error(&client).await.code(), rejected);
 }

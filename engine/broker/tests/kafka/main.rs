@@ -29,6 +29,8 @@ mod many_shards;
 mod metrics;
 mod min_bytes;
 mod native;
+mod native_certificates;
+mod native_tokens;
 mod offsets;
 mod order;
 mod permissions;

@@ -32,7 +32,7 @@ fn key(seed: u8) -> Ed25519KeyPair {
 }
 
 /// Returns a key set with one key, named after its seed.
-fn key_set(seed: u8) -> String {
+pub(crate) fn key_set(seed: u8) -> String {
     let key = text(key(seed).public_key().as_ref());
     json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": seed.to_string(), "x": key}]})
         .to_string()
@@ -44,11 +44,11 @@ fn now() -> u64 {
 }
 
 /// Returns the claims of a valid token.
-fn claims() -> Value {
+pub(crate) fn claims() -> Value {
     json!({"iss": "issuer", "aud": "kafka", "sub": "alice", "iat": now(), "exp": now() + 600})
 }
 
-fn token(seed: u8, claims: &Value) -> String {
+pub(crate) fn token(seed: u8, claims: &Value) -> String {
     let header = json!({"alg": "EdDSA", "kid": seed.to_string()});
     let parts = [&header, claims].map(|part| text(part.to_string().as_bytes()));
     let message = parts.join(".");
@@ -57,7 +57,7 @@ fn token(seed: u8, claims: &Value) -> String {
 }
 
 /// Configures an issuer whose keys are at `keys_url`. Alice has full access.
-fn configure_issuer(config: &mut Config, keys_url: &str) {
+pub(crate) fn configure_issuer(config: &mut Config, keys_url: &str) {
     config.security = Security::Required;
     config.super_users = SuperUsers([Principal::user("alice")].into());
     let settings = [

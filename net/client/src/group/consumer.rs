@@ -1,5 +1,6 @@
 //! The application side of a group member.
 
+mod callbacks;
 mod position;
 mod requests;
 
@@ -22,6 +23,7 @@ use super::{CommitMode, GroupOptions, GroupPartition, GroupRecord, RebalanceList
 use crate::producer::TransactionState;
 use crate::runtime::{Either, race};
 use crate::{Client, ClientError, OffsetReset};
+use callbacks::Callbacks;
 use requests::{Requests, Resumable};
 
 /// Delay before retrying a failed fetch of committed offsets.
@@ -42,6 +44,7 @@ pub struct GroupConsumer {
     options: GroupOptions,
     /// Never locked. The mutex makes the consumer `Sync` even if the listener is not.
     listener: Mutex<Option<Box<dyn RebalanceListener>>>,
+    callbacks: Callbacks,
     committer: Committer,
     reader: Reader,
     events: flume::Receiver<Event>,
@@ -130,6 +133,7 @@ impl GroupConsumer {
             client,
             listener: Mutex::new(options.listener.take()),
             options,
+            callbacks: Callbacks::default(),
             committer,
             reader,
             events: event_receiver,
@@ -159,11 +163,15 @@ impl GroupConsumer {
 
     /// Waits for the next record, and marks all previously returned records as processed.
     ///
+    /// Cancelling the call loses no record, and does not interrupt a callback of an
+    /// [`crate::AsyncRebalanceListener`].
+    ///
     /// # Errors
     /// Each failed partition reports one error: `OFFSET_OUT_OF_RANGE` (unless a reset policy is
     /// set) or [`ClientError::Damaged`]. The other partitions continue. An error that ends the
     /// membership is followed by [`ClientError::Closed`]. The member recovers from broken
-    /// connections and from fencing without an error.
+    /// connections and from fencing without an error. After [`ClientError::Callback`] it continues,
+    /// unless the callback has panicked.
     pub async fn next(&mut self) -> Result<GroupRecord, ClientError> {
         loop {
             if let Some(record) = self.next_until(Until::Forever).await? {
@@ -279,12 +287,14 @@ impl GroupConsumer {
     /// processed.
     ///
     /// The partitions are reassigned immediately, except that a static member's partitions are
-    /// reserved for its return.
+    /// reserved for its return. An [`crate::AsyncRebalanceListener`] is called for them first, and is
+    /// cancelled after the rebalance timeout.
     ///
     /// # Errors
-    /// The error of the commit. The member leaves the group regardless.
+    /// The error of a callback or of the commit. The member leaves the group regardless.
     pub async fn close(mut self) -> Result<(), ClientError> {
         self.reader.mark_processed();
+        let revoked = self.revoke_on_close().await;
         let partitions: Vec<_> = self.assignment().cloned().collect();
         self.reader.stop(&partitions);
         let committed = match self.options.commit {
@@ -302,7 +312,7 @@ impl GroupConsumer {
         };
         let runtime = self.client.shared().runtime.clone();
         runtime.timeout(LEAVE_TIMEOUT, wait_for_leave).await;
-        committed
+        revoked.and(committed)
     }
 
     async fn next_until(&mut self, until: Until) -> Result<Option<GroupRecord>, ClientError> {
@@ -310,6 +320,10 @@ impl GroupConsumer {
         self.reader.mark_processed();
         loop {
             self.drain_events()?;
+            if self.callbacks.are_pending() {
+                self.finish_callbacks().await?;
+                continue;
+            }
             if !self.steps.is_empty() {
                 self.execute().await?;
                 continue;
@@ -400,6 +414,7 @@ impl GroupConsumer {
         if let Some(listener) = self.listener() {
             listener.lost(partitions);
         }
+        self.callbacks.lost(partitions);
     }
 
     async fn execute(&mut self) -> Result<(), ClientError> {
@@ -464,6 +479,9 @@ impl GroupConsumer {
         {
             listener.assigned(&partitions);
         }
+        if are_new {
+            self.callbacks.assigned(&partitions);
+        }
         match missing {
             None => Ok(()),
             Some(partition) => Err(ClientError::rejected(
@@ -487,6 +505,10 @@ impl GroupConsumer {
             Some(listener_offsets) => listener_offsets,
             None => self.notify_revoked(&partitions),
         };
+        if self.callbacks.are_pending() {
+            // The step is resumed when the callback has ended.
+            return;
+        }
         if matches!(self.options.commit, CommitMode::Every(_)) {
             let is_listed = |slot: &Slot| {
                 offsets.iter().any(|listener_offsets| {
@@ -525,6 +547,7 @@ impl GroupConsumer {
         if let Some(Step::Release { offsets, .. }) = self.steps.front_mut() {
             *offsets = Some(commits.clone());
         }
+        self.start_revoked_callback(partitions);
         commits
     }
 

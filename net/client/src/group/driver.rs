@@ -43,6 +43,7 @@ pub(super) struct Activity {
     /// A counter that is odd while a call is in progress.
     calls: AtomicU64,
     stalled: AtomicBool,
+    losses: AtomicU64,
 }
 
 impl Activity {
@@ -52,6 +53,11 @@ impl Activity {
         let calls = self.calls.load(Ordering::Relaxed);
         self.calls.store((calls + 1) | 1, Ordering::SeqCst);
         self.stalled.load(Ordering::SeqCst) && self.stalled.swap(false, Ordering::SeqCst)
+    }
+
+    /// Returns the number of [`Event::Lose`] that the driver has sent.
+    pub(super) fn losses(&self) -> u64 {
+        self.losses.load(Ordering::SeqCst)
     }
 
     /// Marks the end of a call.
@@ -110,7 +116,10 @@ impl Driver {
                     }
                     Effect::Start(partitions) => Event::Start(partitions),
                     Effect::Release(partitions) => Event::Release(partitions),
-                    Effect::Lose(partitions) => Event::Lose(partitions),
+                    Effect::Lose(partitions) => {
+                        self.activity.losses.fetch_add(1, Ordering::SeqCst);
+                        Event::Lose(partitions)
+                    }
                     Effect::Joined => Event::Joined,
                     Effect::Failed(error) => {
                         // A send fails only if the consumer was dropped.

@@ -13,6 +13,7 @@ mod commit;
 mod consumer;
 mod driver;
 mod initial_partitions;
+mod listener;
 mod membership;
 #[cfg(test)]
 mod membership_tests;
@@ -27,6 +28,7 @@ pub(crate) use self::admin::call_coordinator;
 pub(crate) use self::commit::commit_as_non_member;
 pub use self::consumer::GroupConsumer;
 pub(crate) use self::consumer::member_id;
+pub use self::listener::{Assignment, AsyncRebalanceListener, CallbackResult, Revocation};
 pub use self::options::{CommitMode, GroupOptions};
 use crate::ConsumerRecord;
 
@@ -78,6 +80,7 @@ impl PartitionLag {
 }
 
 /// Callbacks for assignment changes. They run on the application's task while it requests records.
+/// For callbacks that await, see [`AsyncRebalanceListener`].
 pub trait RebalanceListener: Send + 'static {
     /// Called when these partitions are assigned.
     fn assigned(&mut self, partitions: &[GroupPartition]) {
