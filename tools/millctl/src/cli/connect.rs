@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use millrace_client::{Client, ClientError, ConnectOptions, Credentials, Trust};
+use millrace_client::{Client, ClientBuilder, ClientError, Credentials, Trust};
 use millrace_model::text::{hex, unhex};
 use millrace_model::{BrokerId, ErrorCode};
 
@@ -28,6 +28,9 @@ const CA_VARIABLE: &str = "MILLRACE_CA";
 
 /// Timeout for checking whether an unresponsive address accepts TCP connections.
 const TCP_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Timeout for a handshake, unless --timeout is shorter.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a broker that may well be down.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,10 +59,11 @@ pub struct BrokerOptions {
 
     /// Trust only the certificates in this PEM file and those signed by a CA in it.
     ///
-    /// The file can also be set with MILLRACE_CA. If neither is set and --fingerprint is not given,
-    /// a broker's first certificate is pinned in ~/.config/millrace/known_brokers (or the file in
-    /// MILLRACE_KNOWN_BROKERS), and a different one is rejected later. `millctl trust forget`
-    /// removes the pin. A broker that you run on this machine may change its certificate.
+    /// The file can also be set with MILLRACE_CA. If neither is set and neither --fingerprint nor
+    /// --system-ca is given, a broker's first certificate is pinned in
+    /// ~/.config/millrace/known_brokers (or the file in MILLRACE_KNOWN_BROKERS), and a different one
+    /// is rejected later. `millctl trust forget` removes the pin. A broker that you run on this
+    /// machine may change its certificate.
     #[arg(
         long,
         global = true,
@@ -71,6 +75,34 @@ pub struct BrokerOptions {
     /// Trust only the certificate with this SHA-256 fingerprint (64 hexadecimal digits).
     #[arg(long, global = true, value_name = "HEX", value_parser = parse_fingerprint)]
     fingerprint: Option<Fingerprint>,
+
+    /// Trust the CAs of the system, or those in SSL_CERT_FILE and SSL_CERT_DIR, and verify host names.
+    #[arg(long, global = true, conflicts_with_all = ["ca", "fingerprint"])]
+    system_ca: bool,
+
+    /// Present the client certificate in this PEM file, followed by its chain.
+    ///
+    /// The certificate identifies the user, unless another option gives a password or a token.
+    #[arg(long, global = true, value_name = "FILE")]
+    client_cert: Option<PathBuf>,
+
+    /// The PEM file with the unencrypted key of --client-cert, if that file does not contain it.
+    #[arg(long, global = true, value_name = "FILE", requires = "client_cert")]
+    client_key: Option<PathBuf>,
+
+    /// Log in with the OAuth token in this file, which is read again before the token expires.
+    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["credentials", "delegation_token"])]
+    token_file: Option<PathBuf>,
+
+    /// Log in with the id:hmac of a delegation token in this file, which must be readable only by you.
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        conflicts_with = "credentials"
+    )]
+    delegation_token: Option<PathBuf>,
 
     /// Log in with the name:password in this file, which must be readable only by you.
     ///
@@ -125,11 +157,9 @@ impl BrokerOptions {
                  broker on this machine"
             )));
         }
-        let (options, pins) = (
-            self.options(Duration::from_secs(self.timeout))?,
-            self.pins(),
-        );
-        let client = self.connect_during_startup(options).await;
+        let timeout = Duration::from_secs(self.timeout);
+        let (builder, pins) = (self.builder(&self.broker, timeout)?, self.pins());
+        let client = self.connect_during_startup(builder, timeout).await;
         let client = client.map_err(|error| self.connection_failure(&error))?;
         pins.report_changes();
         Ok(client)
@@ -137,7 +167,7 @@ impl BrokerOptions {
 
     /// Makes one short attempt to connect to one address. Returns `None` if nothing responds.
     pub(super) async fn probe(&self, address: &str) -> Option<Result<Client, ClientError>> {
-        match Client::connect_to(address, self.options(PROBE_TIMEOUT).ok()?).await {
+        match self.builder(address, PROBE_TIMEOUT).ok()?.connect().await {
             Err(
                 ClientError::Connect { .. }
                 | ClientError::UnknownHost { .. }
@@ -148,20 +178,36 @@ impl BrokerOptions {
         }
     }
 
-    fn options(&self, timeout: Duration) -> Result<ConnectOptions, Failure> {
-        let mut options = ConnectOptions::trusting(self.trust()?);
-        options.credentials = self.credentials()?;
-        options.request_timeout = timeout;
-        options.connect_timeout = options.connect_timeout.min(timeout);
-        Ok(options)
+    fn builder(&self, brokers: &str, timeout: Duration) -> Result<ClientBuilder, Failure> {
+        let mut builder = Client::builder(brokers)
+            .request_timeout(timeout)
+            .connect_timeout(CONNECT_TIMEOUT.min(timeout));
+        if let Some(trust) = self.trust()? {
+            builder = builder.trust(trust);
+        }
+        if let Some(certificate) = &self.client_cert {
+            builder =
+                builder.certificate(certificate, self.client_key.as_ref().unwrap_or(certificate));
+        }
+        if let Some(file) = &self.token_file {
+            builder = builder.token_file(file);
+        }
+        if let Some(credentials) = self.credentials()? {
+            builder = builder.credentials(credentials);
+        }
+        Ok(builder)
     }
 
-    async fn connect_during_startup(&self, options: ConnectOptions) -> Result<Client, ClientError> {
-        let wait = STARTUP_WAIT.min(options.request_timeout);
+    async fn connect_during_startup(
+        &self,
+        builder: ClientBuilder,
+        timeout: Duration,
+    ) -> Result<Client, ClientError> {
+        let wait = STARTUP_WAIT.min(timeout);
         let deadline = Instant::now() + wait;
         let mut should_report = io::stderr().is_terminal();
         loop {
-            match Client::connect_to(&self.broker, options.clone()).await {
+            match builder.clone().connect().await {
                 Err(ClientError::Connect { .. }) if Instant::now() < deadline => {}
                 result => return result,
             }
@@ -175,11 +221,13 @@ impl BrokerOptions {
         }
     }
 
-    /// Returns the user's credentials, if any are configured.
+    /// Returns the user's credentials, if any. An option for another method overrides the environment.
     fn credentials(&self) -> Result<Option<Credentials>, Failure> {
-        let credentials = match &self.credentials {
-            Some(file) => Credentials::from_file(file).map(Some),
-            None => Credentials::from_environment(),
+        let credentials = match (&self.credentials, &self.delegation_token) {
+            (Some(file), _) => Credentials::from_file(file).map(Some),
+            (None, Some(file)) => Credentials::delegation_token_from_file(file).map(Some),
+            _ if self.token_file.is_some() || self.client_cert.is_some() => Ok(None),
+            _ => Credentials::from_environment(),
         };
         credentials.map_err(|error| failure(&error))
     }
@@ -193,11 +241,20 @@ impl BrokerOptions {
     pub(super) fn arguments(&self) -> Vec<OsString> {
         let timeout = self.timeout.to_string();
         let mut arguments: Vec<OsString> = vec!["--timeout".into(), timeout.into()];
-        if let Some(file) = &self.ca {
-            arguments.extend(["--ca".into(), file.into()]);
+        for (option, file) in [
+            ("--ca", &self.ca),
+            ("--credentials", &self.credentials),
+            ("--client-cert", &self.client_cert),
+            ("--client-key", &self.client_key),
+            ("--token-file", &self.token_file),
+            ("--delegation-token", &self.delegation_token),
+        ] {
+            if let Some(file) = file {
+                arguments.extend([option.into(), file.into()]);
+            }
         }
-        if let Some(file) = &self.credentials {
-            arguments.extend(["--credentials".into(), file.into()]);
+        if self.system_ca {
+            arguments.push("--system-ca".into());
         }
         if let Some(Fingerprint(fingerprint)) = &self.fingerprint {
             arguments.extend(["--fingerprint".into(), hex(fingerprint).into()]);
@@ -208,20 +265,22 @@ impl BrokerOptions {
     /// Returns the currently pinned certificates.
     pub(super) fn pins(&self) -> Pins {
         match self.trust() {
-            Ok(Trust::FirstUse(file)) => Pins::load(Some(file)),
+            Ok(Some(Trust::FirstUse(file))) => Pins::load(Some(file)),
             _ => Pins::load(None),
         }
     }
 
-    fn trust(&self) -> Result<Trust, Failure> {
-        if let Some(Fingerprint(fingerprint)) = self.fingerprint {
-            return Ok(Trust::Fingerprint(fingerprint));
+    /// Returns `None` for the CAs of the system.
+    fn trust(&self) -> Result<Option<Trust>, Failure> {
+        if self.system_ca {
+            return Ok(None);
         }
         let file = self.ca.clone().or_else(|| variable(CA_VARIABLE));
-        match file {
-            Some(file) => Ok(Trust::File(file)),
-            None => known_brokers_file().map(Trust::FirstUse),
-        }
+        Ok(Some(match (self.fingerprint, file) {
+            (Some(Fingerprint(fingerprint)), _) => Trust::Fingerprint(fingerprint),
+            (None, Some(file)) => Trust::File(file),
+            (None, None) => Trust::FirstUse(known_brokers_file()?),
+        }))
     }
 
     /// Explains a connection failure and suggests a fix. The usual cause is a wrong address.
@@ -495,6 +554,13 @@ mod tests {
         let options = options(&["--timeout", "2m", "--fingerprint", &fingerprint]);
         let arguments = ["--timeout", "120", "--fingerprint", &fingerprint];
         assert_eq!(options.arguments(), arguments.map(OsString::from));
+    }
+
+    #[test]
+    fn another_millctl_gets_the_same_certificate_and_token() {
+        let line = "--timeout 30 --client-cert c --client-key k --token-file t --system-ca";
+        let line: Vec<&str> = line.split(' ').collect();
+        assert_eq!(options(&line).arguments(), line);
     }
 
     #[test]
