@@ -40,7 +40,7 @@ async fn fill(broker: &FakeBroker, partitions: u32, count: usize, compression: C
 }
 
 #[tokio::test]
-async fn all_partitions_are_read_in_order_up_to_their_ends() {
+pub(crate) async fn all_partitions_are_read_in_order_up_to_their_ends() {
     let broker = FakeBroker::start(3);
     fill(&broker, 3, 200, Compression::Lz4).await;
     let client = broker.client().await;
@@ -105,7 +105,7 @@ async fn compacted_offsets_are_skipped() {
 }
 
 #[tokio::test]
-async fn an_interrupted_stream_resumes_at_its_position() {
+pub(crate) async fn an_interrupted_stream_resumes_at_its_position() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 300, Compression::None).await;
     broker.state().cut_consumers_after = Some(3);
@@ -138,7 +138,7 @@ async fn consumption_starts_at_the_requested_offset_and_follows_the_log() {
 }
 
 #[tokio::test]
-async fn an_offset_out_of_range_is_an_error_or_a_reset() {
+pub(crate) async fn an_offset_out_of_range_is_an_error_or_a_reset() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 10, Compression::None).await;
     let client = broker.client().await;
@@ -175,7 +175,7 @@ async fn a_corrupt_frame_error_has_its_position() {
 /// An idle consumer buffers up to its limit, and flow control then stops the broker until the
 /// consumer polls again.
 #[tokio::test]
-async fn a_stalled_consumer_reads_nothing() {
+pub(crate) async fn a_stalled_consumer_reads_nothing() {
     let broker = FakeBroker::start(1);
     let client = broker.client().await;
     let options = ProducerOptions {
@@ -226,7 +226,7 @@ async fn raw_streams_carry_frames_as_they_are() {
 }
 
 #[tokio::test]
-async fn seek_changes_the_position() {
+pub(crate) async fn seek_changes_the_position() {
     let broker = FakeBroker::start(2);
     fill(&broker, 2, 50, Compression::None).await;
     let client = broker.client().await;
@@ -258,7 +258,7 @@ async fn seek_changes_the_position() {
 }
 
 #[tokio::test]
-async fn a_paused_partition_resumes_without_loss() {
+pub(crate) async fn a_paused_partition_resumes_without_loss() {
     let broker = FakeBroker::start(2);
     fill(&broker, 2, 100, Compression::None).await;
     let client = broker.client().await;
@@ -307,5 +307,33 @@ async fn a_log_id_is_found_by_topic_name() {
             found.unwrap_err().code(),
             ErrorCode::UnknownTopicOrPartition
         );
+    }
+}
+
+/// Partition 0 has far more records beyond its end offset than the buffer holds.
+#[tokio::test]
+pub(crate) async fn a_full_buffer_blocks_neither_seeks_nor_other_partitions() {
+    let broker = FakeBroker::start(2);
+    fill(&broker, 2, 50, Compression::None).await;
+    let client = broker.client().await;
+    let mut options = ConsumerOptions::new(TOPIC);
+    options.buffer_bytes = 1_000;
+    options.from_by_partition = vec![(PartitionId(0), OffsetSpec::Latest)];
+    let mut consumer = client.consumer(options).await.unwrap();
+    fill(&broker, 1, 2_000, Compression::None).await;
+    for _ in 0..2 {
+        consumer
+            .seek(PartitionId(1), OffsetSpec::Earliest)
+            .await
+            .unwrap();
+        for offset in 0..50 {
+            let record = consumer.next_before_end().await.unwrap().unwrap();
+            assert_eq!((record.partition.0, record.offset.0), (1, offset));
+        }
+        assert_eq!(consumer.next_before_end().await.unwrap(), None);
+    }
+    for offset in 50..2_050 {
+        let record = consumer.next().await.unwrap();
+        assert_eq!((record.partition.0, record.offset.0), (0, offset));
     }
 }

@@ -4,9 +4,11 @@
 mod added_partitions;
 mod connect;
 mod consume;
+mod costs;
 mod fake;
 mod glommio;
 mod group;
 mod produce;
 mod readme;
 mod silence;
+mod without_channels;

@@ -54,7 +54,7 @@ async fn send_all(
 }
 
 #[tokio::test]
-async fn records_arrive_in_order_in_batches() {
+pub(crate) async fn records_arrive_in_order_in_batches() {
     let broker = FakeBroker::start(1);
     let values = values(1000);
     let results = send_all(&broker, ProducerOptions::new(TOPIC), &values).await;
@@ -85,7 +85,7 @@ async fn every_compression_codec_is_delivered() {
 /// Acknowledgements and frames are repeatedly lost with the connection. Duplicates are detected,
 /// lost frames are resent, and order is preserved.
 #[tokio::test]
-async fn lost_acks_and_frames_cause_no_loss_or_duplicates() {
+pub(crate) async fn lost_acks_and_frames_cause_no_loss_or_duplicates() {
     use Fault::{LoseAck, LoseFrame, None};
     let broker = FakeBroker::start(1);
     broker.state().faults.extend([
@@ -109,7 +109,7 @@ async fn lost_acks_and_frames_cause_no_loss_or_duplicates() {
 /// After a retriable error, later frames in flight also fail and are resent in order with the same
 /// sequence numbers.
 #[tokio::test]
-async fn a_retriable_error_preserves_order_and_sequences() {
+pub(crate) async fn a_retriable_error_preserves_order_and_sequences() {
     let broker = FakeBroker::start(1);
     let rejection = Fault::Reject(ErrorCode::KafkaStorageError);
     broker.state().faults.extend([Fault::None, rejection]);
@@ -131,7 +131,7 @@ async fn a_retriable_error_preserves_order_and_sequences() {
 
 /// A permanent error fails only its own records. Later records are sent with a new producer id.
 #[tokio::test]
-async fn a_permanent_error_fails_only_its_batch() {
+pub(crate) async fn a_permanent_error_fails_only_its_batch() {
     let broker = FakeBroker::start(1);
     broker
         .state()
@@ -155,7 +155,7 @@ async fn a_permanent_error_fails_only_its_batch() {
 }
 
 #[tokio::test]
-async fn a_reset_stream_is_reopened() {
+pub(crate) async fn a_reset_stream_is_reopened() {
     let broker = FakeBroker::start(1);
     broker
         .state()
@@ -193,7 +193,7 @@ async fn without_acknowledgements_the_offset_is_unknown() {
 
 /// Covers closing and dropping the producer and the client in either order.
 #[tokio::test]
-async fn acks_0_records_are_sent_before_close() {
+pub(crate) async fn acks_0_records_are_sent_before_close() {
     for end in [
         "close the producer",
         "drop the producer",
@@ -317,7 +317,7 @@ async fn a_record_is_built_and_delivered_in_one_line() {
 }
 
 #[tokio::test]
-async fn a_delivery_fails_after_its_timeout() {
+pub(crate) async fn a_delivery_fails_after_its_timeout() {
     let broker = FakeBroker::start(1);
     broker.state().faults.push_back(Fault::Hang);
     let options = ProducerOptions {
@@ -391,4 +391,57 @@ async fn key_partitioning_matches_kafka_and_sequences_count_records() {
     assert_eq!(first.partition, PartitionId(hash % 16));
     assert_eq!(second.offset, Some(Offset(1)));
     assert_eq!(broker.state().stamps[1].unwrap().base_sequence, Sequence(1));
+}
+
+/// The hung partition has used up its credit, and has more records waiting.
+#[tokio::test]
+pub(crate) async fn a_hung_partition_delays_no_other() {
+    for acks in [Acks::All, Acks::None] {
+        let broker = FakeBroker::start(2);
+        broker.state().faults.push_back(Fault::Hang);
+        let client = broker.client().await;
+        let options = ProducerOptions::new(TOPIC)
+            .acks(acks)
+            .linger(Duration::from_secs(3_600));
+        let producer = client.producer(options).await.unwrap();
+        for _ in 0..20 {
+            producer.send(record(&"x".repeat(500_000))).await.unwrap();
+        }
+        while broker.state().stamps.is_empty() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        for value in values(20) {
+            let other = record(&value).to_partition(PartitionId(1));
+            producer.deliver(other).await.unwrap();
+        }
+        while broker.values(1) != values(20) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert!(producer.buffered_bytes() > 10 * 500_000, "{acks:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_custom_partitioner_chooses_or_declines() {
+    let broker = FakeBroker::start(16);
+    let client = broker
+        .client()
+        .await
+        .with_partitioner(|topic, record, partitions| {
+            assert_eq!((topic, partitions), (TOPIC, 16));
+            let value = str::from_utf8(record.value.as_ref()?).ok()?;
+            value.parse().ok().map(PartitionId)
+        });
+    let producer = client.producer(options()).await.unwrap();
+    let hashed = millrace_model::partition_of_key(b"key", 16);
+    let keyed = |value| ProducerRecord::new(value).with_key("key");
+    let explicit = keyed("3").to_partition(PartitionId(5));
+    for (record, partition) in [(keyed("3"), 3), (keyed("any"), hashed), (explicit, 5)] {
+        assert_eq!(
+            producer.deliver(record).await.unwrap().partition.0,
+            partition
+        );
+    }
+    let error = producer.send(keyed("16")).await.unwrap_err();
+    assert_eq!(error.code(), ErrorCode::UnknownTopicOrPartition);
 }

@@ -4,6 +4,7 @@
 mod admission;
 mod audit;
 mod bounds;
+mod channels;
 mod collector;
 mod connections;
 mod console;

@@ -76,6 +76,7 @@ pub(crate) enum Fault {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) partitions: u32,
+    pub(crate) shards: u8,
     /// Stored frames by partition.
     pub(crate) logs: HashMap<u32, Vec<Vec<u8>>>,
     ends: HashMap<u32, u64>,
@@ -148,6 +149,7 @@ impl FakeBroker {
         let endpoint = Endpoint::server(config, address).unwrap();
         let state = State {
             partitions,
+            shards: 1,
             lacks_channels: LACKS_CHANNELS.get(),
             ..State::default()
         };
@@ -354,7 +356,7 @@ impl Server {
                     version: "0".to_owned(),
                     broker: BrokerId(1),
                     brokers: Vec::new(),
-                    shards: 1,
+                    shards: state.shards,
                     connected_shard: ShardId(0),
                     topics: is_requested.then_some(topic).into_iter().collect(),
                 })
