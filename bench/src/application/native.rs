@@ -27,8 +27,11 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The time without records after which a member reports its positions.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A member checks for a pause after this many batches, as a Kafka member does after each fetch.
+const BATCHES_PER_TURN: usize = 16;
+
 /// Keys and values are cut from allocations of this size.
-const ARENA_LEN: usize = 64 << 10;
+const ARENA_LEN: usize = 4 << 10;
 
 pub(super) struct Producer {
     client: Client,
@@ -243,11 +246,11 @@ async fn poll(
     consumer: &mut GroupConsumer,
 ) -> Result<std::convert::Infallible, ClientError> {
     let mut idle = IDLE_INTERVAL;
-    loop {
-        member
-            .ledger
-            .wait_until(|state| state != State::Paused)
-            .await;
+    for turn in (0..BATCHES_PER_TURN).cycle() {
+        if turn == 0 {
+            let ledger = &member.ledger;
+            ledger.wait_until(|state| state != State::Paused).await;
+        }
         match tokio::time::timeout(idle, consumer.next_batch(usize::MAX)).await {
             Ok(batch) => {
                 count(member, &batch?);
@@ -260,6 +263,7 @@ async fn poll(
             }
         }
     }
+    unreachable!("the turns do not end")
 }
 
 /// Positions also advance over transaction markers, which are not delivered.

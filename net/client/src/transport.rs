@@ -7,7 +7,8 @@ use std::time::Duration;
 use quinn::congestion::CubicConfig;
 use quinn::udp::{UdpSockRef, UdpSocketState};
 use quinn::{
-    ConnectionId, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt,
+    AckFrequencyConfig, ConnectionId, EndpointConfig, IdleTimeout, MtuDiscoveryConfig,
+    TransportConfig, VarInt,
 };
 
 use millrace_wire::{INITIAL_CONGESTION_WINDOW, MAX_DATAGRAM_LEN};
@@ -31,6 +32,13 @@ pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// a second, and brokers are usually close.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
 
+/// The packets that a broker may receive without acknowledging them at once. The acknowledgement of
+/// a round then shares the packet with its results.
+const UNACKNOWLEDGED_PACKETS: u32 = 7;
+
+/// How long the broker may delay it, which is what a congestion window of fewer packets waits.
+const MAX_ACK_DELAY: Duration = Duration::from_millis(5);
+
 /// The requested socket buffer size. The kernel caps it at `net.core.rmem_max`.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
@@ -49,6 +57,9 @@ pub(crate) fn config(
     mtu.upper_bound(MAX_DATAGRAM_LEN);
     let mut congestion = CubicConfig::default();
     congestion.initial_window(INITIAL_CONGESTION_WINDOW);
+    let mut acks = AckFrequencyConfig::default();
+    acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS))
+        .max_ack_delay(Some(MAX_ACK_DELAY));
     let mut transport = TransportConfig::default();
     let idle = IdleTimeout::try_from(options.idle_timeout)
         .unwrap_or_else(|_| IdleTimeout::from(VarInt::MAX));
@@ -66,6 +77,7 @@ pub(crate) fn config(
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
+        .ack_frequency_config(Some(acks))
         .initial_rtt(INITIAL_RTT)
         .mtu_discovery_config(Some(mtu))
         .congestion_controller_factory(Arc::new(congestion));

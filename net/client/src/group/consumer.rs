@@ -311,7 +311,7 @@ impl GroupConsumer {
         loop {
             self.drain_events()?;
             if !self.steps.is_empty() {
-                self.execute().await?;
+                Box::pin(self.execute()).await?;
                 continue;
             }
             if let Some(record) = self.reader.next_of_current() {
@@ -320,13 +320,24 @@ impl GroupConsumer {
             if until == Until::End && self.joined && self.reader.is_at_end() {
                 return Ok(None);
             }
-            self.wait(until).await?;
+            let may_skip_wait = !self.is_closed && !self.is_commit_due();
+            if !(may_skip_wait && self.reader.try_load(until)?) {
+                self.wait(until).await?;
+            }
         }
     }
 
     fn batch(&mut self, first: GroupRecord, max: usize) -> Vec<GroupRecord> {
+        let mut batch = Vec::with_capacity(max.min(1 + self.reader.current_len()));
         let rest = std::iter::from_fn(|| self.reader.next_of_current());
-        std::iter::once(first).chain(rest).take(max).collect()
+        batch.extend(std::iter::once(first).chain(rest).take(max));
+        batch
+    }
+
+    fn is_commit_due(&self) -> bool {
+        matches!(self.options.commit, CommitMode::Every(_))
+            && self.client.shared().runtime.now() >= self.commit_at
+            && self.reader.uncommitted().next().is_some()
     }
 
     /// Waits for a frame, an event or the next commit time.
@@ -339,13 +350,7 @@ impl GroupConsumer {
             && self.reader.uncommitted().next().is_some();
         if is_due && runtime.now() >= self.commit_at {
             // A failed commit is retried in the next interval and before partitions are released.
-            let commit = self.commit_request(CommitRetries::Short);
-            match self.requests.auto_commit.run(&self.client, commit).await {
-                Ok(offsets) => self.reader.mark_committed(&offsets),
-                Err(error) => {
-                    tracing::debug!(group = %self.options.group, %error, "a commit failed")
-                }
-            }
+            Box::pin(self.auto_commit()).await;
             self.commit_at = runtime.now() + commit_interval(&self.options);
             return Ok(());
         }
@@ -363,6 +368,14 @@ impl GroupConsumer {
             }
             Either::Left(Either::Right(loaded)) => loaded,
             Either::Right(()) => Ok(()),
+        }
+    }
+
+    async fn auto_commit(&mut self) {
+        let commit = self.commit_request(CommitRetries::Short);
+        match self.requests.auto_commit.run(&self.client, commit).await {
+            Ok(offsets) => self.reader.mark_committed(&offsets),
+            Err(error) => tracing::debug!(group = %self.options.group, %error, "a commit failed"),
         }
     }
 

@@ -17,7 +17,7 @@ use super::initial_partitions::InitialPartitions;
 use super::{GroupPartition, GroupRecord};
 use crate::consumer::credit::HeldCredit;
 pub(super) use crate::consumer::feed::Until;
-use crate::consumer::feed::{BufferedFrame, Feed, Item};
+use crate::consumer::feed::{BufferedFrame, Feed, Item, Numbered};
 use crate::consumer::fetcher::{OpenPolicy, Stop};
 use crate::consumer::record;
 use crate::{Client, ClientError, ConsumerRecord, OffsetReset};
@@ -260,7 +260,22 @@ impl Reader {
 
     /// Makes the next frame of a selected partition the current frame, waiting for one if needed.
     pub(super) async fn load(&mut self, until: Until) -> Result<(), ClientError> {
-        let (number, item) = self.feed.receive(until).await;
+        let item = self.feed.receive(until).await;
+        self.handle(item, until)
+    }
+
+    /// Like [`Self::load`], but returns false instead of waiting.
+    pub(super) fn try_load(&mut self, until: Until) -> Result<bool, ClientError> {
+        let item = self.feed.try_receive(until);
+        item.map_or(Ok(false), |item| self.handle(item, until).map(|()| true))
+    }
+
+    /// Returns the number of remaining records in the current frame.
+    pub(super) fn current_len(&self) -> usize {
+        self.current.as_ref().map_or(0, |it| it.records.len())
+    }
+
+    fn handle(&mut self, (number, item): Numbered, until: Until) -> Result<(), ClientError> {
         match item {
             Item::Frame(fetched) if self.is_selected(number, until) => self.decode(number, fetched),
             Item::Frame(fetched) => {

@@ -5,10 +5,10 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use millrace_model::batch::BuildError;
 use millrace_model::{
-    BatchBuilder, BatchSpec, Compression, ErrorCode, FRAME_ALIGN, FRAME_HEADER_LEN, LogId,
-    ProducerStamp,
+    BatchSpec, Compression, ErrorCode, FRAME_ALIGN, FRAME_HEADER_LEN, LogId, ProducerStamp,
 };
 
+use super::builders::Builder;
 use super::inbox::{OpenBatch, Reservation};
 use super::record::Completion;
 
@@ -35,7 +35,7 @@ pub(super) struct Batch {
 
 #[derive(Debug)]
 enum Content {
-    Records(BatchBuilder),
+    Records(Builder),
     Frame(Bytes, Option<ProducerStamp>),
 }
 
@@ -67,7 +67,7 @@ impl Batch {
         compression: Compression,
         level: Option<i32>,
         out: &mut BytesMut,
-    ) -> Result<(Bytes, Option<BatchBuilder>), BuildError> {
+    ) -> Result<(Bytes, Option<Builder>), BuildError> {
         let producer = self.stamp;
         match &mut self.content {
             Content::Records(builder) => {
@@ -84,9 +84,12 @@ impl Batch {
                     },
                     out,
                 )?;
-                let (builder, frame) = (std::mem::take(builder), out.split().freeze());
-                self.content = Content::Frame(frame.clone(), producer);
-                Ok((frame, Some(builder)))
+                let frame = out.split().freeze();
+                let encoded = Content::Frame(frame.clone(), producer);
+                match std::mem::replace(&mut self.content, encoded) {
+                    Content::Records(builder) => Ok((frame, Some(builder))),
+                    Content::Frame(..) => unreachable!("the batch had its records"),
+                }
             }
             Content::Frame(frame, stamp) => {
                 if let Some(new_stamp) = producer
@@ -131,7 +134,7 @@ mod tests {
     use super::*;
 
     fn batch() -> Batch {
-        let mut builder = BatchBuilder::new();
+        let mut builder = Builder::default();
         builder
             .append(None, Some(b"value"), [], Timestamp(7))
             .unwrap();

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use millrace_model::{BatchBuilder, Header, PartitionId, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
+use super::builders::{Builder, Builders};
 use super::record::{BatchResult, Completion};
 use super::writer::TransactionState;
 use super::{Delivery, ProducerRecord};
@@ -29,7 +30,7 @@ impl Drop for Reservation {
 /// The records accumulated for one batch.
 #[derive(Debug)]
 pub(super) struct OpenBatch {
-    pub(super) builder: BatchBuilder,
+    pub(super) builder: Builder,
     pub(super) completion: Completion,
     pub(super) reservation: Option<Reservation>,
     /// The arrival time of the first record.
@@ -68,7 +69,6 @@ pub(super) struct Inbox {
     /// Whether the pump is gone.
     is_abandoned: bool,
     receipts: Vec<Receipt>,
-    spare: Option<BatchBuilder>,
 }
 
 /// The result of adding a record to the inbox.
@@ -98,7 +98,6 @@ impl Inbox {
             ended: false,
             is_abandoned: false,
             receipts: Vec::new(),
-            spare: None,
         }
     }
 
@@ -110,6 +109,7 @@ impl Inbox {
         record: &ProducerRecord,
         timestamp: Timestamp,
         permit: SemaphorePermit<'_>,
+        builders: &Builders,
     ) -> Result<AppendOutcome, ClientError> {
         if self.ended {
             return Err(ClientError::Closed);
@@ -121,7 +121,7 @@ impl Inbox {
         let (mut closed, started) = (full.is_some(), self.open.is_none());
         self.closed.extend(full);
         if started {
-            self.open = Some(self.start(now));
+            self.open = Some(self.start(now, builders.take()));
         }
         let batch = self.open.as_mut().expect("a batch was just started");
         let max_message_bytes = self.limits.max_message_bytes;
@@ -232,12 +232,7 @@ impl Inbox {
         self.ended && self.open.is_none() && self.closed.is_empty()
     }
 
-    /// Keeps the builder of a sent batch, to reuse its buffers.
-    pub(super) fn recycle(&mut self, builder: BatchBuilder) {
-        self.spare = Some(builder);
-    }
-
-    fn start(&mut self, now: Instant) -> OpenBatch {
+    fn start(&mut self, now: Instant, mut builder: Builder) -> OpenBatch {
         self.flush = false;
         let mut reusable = None;
         while let Some(result) = self.pending_results.pop_front_if(|it| it.is_complete()) {
@@ -245,7 +240,6 @@ impl Inbox {
         }
         let completion = Completion::new(reusable.unwrap_or_default(), self.transaction.clone());
         self.pending_results.push_back(completion.batch_result());
-        let mut builder = self.spare.take().unwrap_or_default();
         builder.set_in_transaction(self.transaction.is_some());
         OpenBatch {
             builder,

@@ -1,6 +1,7 @@
 //! The producer, which batches records, sends them and reports each record's result.
 
 mod batch;
+mod builders;
 mod cause;
 mod inbox;
 mod mailbox;

@@ -101,9 +101,6 @@ impl Pump {
         let mut leftover = Leftover::default();
         if self.receipts.is_empty() {
             let mut inbox = self.mailbox.inbox();
-            if let Some(builder) = self.queue.take_spare() {
-                inbox.recycle(builder);
-            }
             let has_capacity = |queue: &Queue| may_send && queue.has_capacity();
             while let Some(batch) = inbox.take(
                 now,

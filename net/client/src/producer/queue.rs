@@ -20,12 +20,12 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::{
-    BatchBuilder, Compression, ErrorCode, LogId, ProducerEpoch, ProducerId, ProducerStamp,
-    Sequence, Timestamp,
+    Compression, ErrorCode, LogId, ProducerEpoch, ProducerId, ProducerStamp, Sequence, Timestamp,
 };
 use millrace_wire::{Ack, Acks, ProducerIdentity};
 
 use super::batch::Batch;
+use super::builders::Builder;
 use super::cause::StorageErrorReason;
 use super::inbox::OpenBatch;
 use super::record::BatchPosition;
@@ -89,7 +89,7 @@ pub(super) struct Queue {
     reason: StorageErrorReason,
     /// Whether any batch was answered on the current stream.
     progress: bool,
-    spare: Option<BatchBuilder>,
+    spare: Option<Builder>,
 }
 
 impl Queue {
@@ -426,7 +426,7 @@ impl Queue {
     }
 
     /// Takes a builder whose buffers can be reused, if there is one.
-    pub(super) fn take_spare(&mut self) -> Option<BatchBuilder> {
+    pub(super) fn take_spare(&mut self) -> Option<Builder> {
         self.spare.take()
     }
 

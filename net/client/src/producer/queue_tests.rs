@@ -38,7 +38,7 @@ fn options() -> QueueOptions {
 
 /// A batch of one to three records, the first of which holds `value`.
 fn open_batch(value: u32, now: Instant) -> (OpenBatch, BatchResult) {
-    let mut builder = BatchBuilder::new();
+    let mut builder = Box::new(BatchBuilder::new());
     for _ in 0..=value % 3 {
         builder
             .append(None, Some(&value.to_le_bytes()), [], Timestamp(1))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::builders::Builders;
 use super::pump::Pump;
 use super::retried_errors::Reports;
 use super::{ProducerOptions, TransactionState, session};
@@ -19,6 +20,7 @@ pub(super) struct Sender {
     pub(super) transaction: Option<Arc<TransactionState>>,
     /// Has a permit for each free byte of the buffer.
     pub(super) buffer: Arc<Semaphore>,
+    pub(super) builders: Builders,
     /// Receives the errors that are retried.
     pub(super) reports: Reports,
     sessions: Sessions<Box<Pump>>,
@@ -38,6 +40,7 @@ impl Sender {
             buffer: Arc::new(Semaphore::new(options.buffer_bytes)),
             options,
             transaction,
+            builders: Builders::default(),
             reports: Reports::default(),
             sessions: Sessions::default(),
             abandoned: Semaphore::new(0),

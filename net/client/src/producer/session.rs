@@ -15,6 +15,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use millrace_wire::{Acks, ChannelId, ChannelRecord, ProduceChannelsOpen};
 
+use super::builders::Builder;
 use super::producer_ids::ProducerIds;
 use super::pump::{Leftover, Pump};
 use super::queue::Next;
@@ -48,6 +49,8 @@ struct Session {
     has_other_brokers: bool,
     /// The buffer from which frames are cut.
     frames: BytesMut,
+    /// The builders of the batches that the current poll has sent.
+    spares: Vec<Builder>,
     counts: ProduceCounts,
 }
 
@@ -101,6 +104,7 @@ pub(super) async fn run(sender: Arc<Sender>, entrance: Entrance<Box<Pump>>) {
         checked: Vec::new(),
         silent: Vec::new(),
         frames: BytesMut::new(),
+        spares: Vec::new(),
         counts: ProduceCounts::default(),
     };
     let result = poll_fn(|cx| session.poll(cx)).await;
@@ -191,6 +195,7 @@ impl Session {
         }
         due.append(&mut self.rings.urgent);
         self.rings.urgent = due;
+        self.sender.builders.put_all(&mut self.spares);
         if self.counts.batches > batches {
             self.counts.writes += 1;
             if is_round {
@@ -216,6 +221,7 @@ impl Session {
             match queue.next(now, &mut self.frames) {
                 Next::Send(frame) => {
                     queue.record_written();
+                    self.spares.extend(queue.take_spare());
                     partition.credit -= frame.len() as i64;
                     if self.sender.options.acks != Acks::None {
                         partition.unacknowledged += 1;
@@ -223,7 +229,11 @@ impl Session {
                         self.rounds.record_sent();
                     }
                     self.counts.record_frame(&frame);
+                    let is_drained = !queue.has_unsent() && partition.leftover.open_until.is_none();
                     self.channels.send_frame(id, frame);
+                    if is_drained {
+                        break self.channels.get_mut(id).expect("it is still a member");
+                    }
                 }
                 Next::InitProducerId => {
                     let (client, log) = (&self.sender.client, queue.options().log);

@@ -65,7 +65,14 @@ impl TopicWriter {
         let mailbox = self.mailbox(partition);
         let now = client.shared().runtime.now();
         let mut inbox = mailbox.inbox();
-        let outcome = inbox.add(now, partition, &record, timestamp, permit)?;
+        let outcome = inbox.add(
+            now,
+            partition,
+            &record,
+            timestamp,
+            permit,
+            &self.sender.builders,
+        )?;
         if outcome.closed {
             self.sticky.batch_closed(partition.0);
             mailbox.wake(&inbox);
