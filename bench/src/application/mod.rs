@@ -21,6 +21,7 @@ pub(crate) mod node;
 mod phases;
 mod plan;
 mod source;
+mod threads;
 mod timer;
 
 use std::sync::Arc;

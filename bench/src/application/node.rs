@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 
 use super::ledger::{Ledger, Member};
 use super::source::Source;
+use super::threads::ClientThreads;
 use super::{Events, Plan, kafka, native};
 use crate::BenchError;
 use crate::endpoint::Endpoint;
@@ -126,6 +127,7 @@ pub(crate) struct Node {
     pauses: Option<PauseDetector>,
     producers: JoinSet<Result<(), BenchError>>,
     members: JoinSet<Result<(), BenchError>>,
+    _threads: ClientThreads,
 }
 
 impl Node {
@@ -136,37 +138,43 @@ impl Node {
         endpoint: &Endpoint,
     ) -> Result<Self, BenchError> {
         let ledger = Ledger::new(plan);
+        let mut threads = ClientThreads::start()?;
         let local_indexes = |count| (share.node..count).step_by(share.nodes);
         let (mut producers, mut members) = (JoinSet::new(), JoinSet::new());
         for index in local_indexes(ledger.plan.producers) {
             let source = Source::new(&ledger, index);
-            match endpoint {
-                Endpoint::Kafka(cluster) => producers.spawn(
-                    kafka::Producer::open(cluster, &ledger, index)
-                        .await?
-                        .run(source),
-                ),
-                Endpoint::Quic(quic) => producers.spawn(
-                    native::Producer::open(quic, &ledger, index)
-                        .await?
-                        .run(source),
-                ),
+            let (thread, ledger) = (threads.assign(), Arc::clone(&ledger));
+            match endpoint.clone() {
+                Endpoint::Kafka(cluster) => {
+                    let opening =
+                        async move { kafka::Producer::open(&cluster, &ledger, index).await };
+                    producers.spawn_on(joined(thread.spawn(opening)).await?.run(source), thread)
+                }
+                Endpoint::Quic(quic) => {
+                    let opening =
+                        async move { native::Producer::open(&quic, &ledger, index).await };
+                    producers.spawn_on(joined(thread.spawn(opening)).await?.run(source), thread)
+                }
             };
         }
         for index in local_indexes(ledger.plan.full_membership().members) {
-            members.spawn(consume(
-                endpoint.clone(),
-                Member {
-                    ledger: Arc::clone(&ledger),
-                    index,
-                },
-            ));
+            members.spawn_on(
+                consume(
+                    endpoint.clone(),
+                    Member {
+                        ledger: Arc::clone(&ledger),
+                        index,
+                    },
+                ),
+                threads.assign(),
+            );
         }
         Ok(Self {
             ledger,
             pauses: None,
             producers,
             members,
+            _threads: threads,
         })
     }
 
@@ -214,6 +222,11 @@ impl Node {
             ..self.ledger.outcome()
         }
     }
+}
+
+async fn joined<T>(task: tokio::task::JoinHandle<T>) -> T {
+    let result = task.await;
+    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 fn record_failure(ledger: &Ledger, result: Result<Result<(), BenchError>, tokio::task::JoinError>) {

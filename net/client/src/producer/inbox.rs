@@ -179,7 +179,7 @@ impl Inbox {
     pub(super) fn due_at(&self, has_capacity: bool) -> Option<Instant> {
         let since = self.open.as_ref()?.since;
         let wait = if has_capacity {
-            self.limits.linger
+            self.limits.linger.min(self.limits.delivery_timeout)
         } else {
             self.limits.delivery_timeout
         };

@@ -7,21 +7,30 @@ use std::time::{Duration, Instant};
 /// the rest by itself, so that a long linger time does not delay the others.
 const MAX_SPACING: Duration = Duration::from_millis(5);
 
-/// After this many rounds without any acknowledgement, more rounds would only queue up.
-const MAX_UNANSWERED: u32 = 5;
-
-/// The time between rounds from then on. It is short, because the cause may be one slow partition.
-const UNANSWERED_SPACING: Duration = Duration::from_millis(1);
+/// The time between rounds while too many are unanswered. Batches then grow instead of queueing up at
+/// an overloaded broker. It is finite, because the cause may be a few slow partitions.
+const UNANSWERED_SPACING: Duration = Duration::from_millis(25);
 
 #[derive(Debug)]
 pub(super) struct Rounds {
     spacing: Duration,
+    max_unanswered: u64,
     last_at: Instant,
-    /// The rounds since the last acknowledgement.
-    unanswered: u32,
+    /// The number of the last round, and of the latest one that has any acknowledgement.
+    sent: u64,
+    answered: u64,
     in_flight: usize,
     /// Whether a batch waits that arrived while others were in flight.
     is_lingering: bool,
+}
+
+/// The rounds of a partition's unacknowledged batches. Only the latest ones are kept, which makes a
+/// round with more batches behind it count as answered early.
+#[derive(Debug, Default)]
+pub(super) struct InFlight {
+    rounds: [u64; 6],
+    sent: usize,
+    acknowledged: usize,
 }
 
 /// Returns the part of `linger` that is not spent between rounds.
@@ -30,11 +39,14 @@ pub(super) fn partition_linger(linger: Duration) -> Duration {
 }
 
 impl Rounds {
-    pub(super) fn new(linger: Duration, now: Instant) -> Self {
+    /// One partition alone, with `max_in_flight` batches, never slows the rounds down.
+    pub(super) fn new(linger: Duration, max_in_flight: usize, now: Instant) -> Self {
         Self {
             spacing: linger.min(MAX_SPACING),
+            max_unanswered: max_in_flight as u64,
             last_at: now,
-            unanswered: 0,
+            sent: 0,
+            answered: 0,
             in_flight: 0,
             is_lingering: false,
         }
@@ -43,26 +55,40 @@ impl Rounds {
     /// Returns the time of the round for the batches that now wait.
     pub(super) fn due_at(&mut self) -> Instant {
         self.is_lingering |= self.in_flight > 0;
-        match (self.is_lingering, self.unanswered < MAX_UNANSWERED) {
-            (false, _) => self.last_at,
-            (true, true) => self.last_at + self.spacing,
-            (true, false) => self.last_at + self.spacing.max(UNANSWERED_SPACING),
+        let unanswered = self.sent.saturating_sub(self.answered);
+        match self.is_lingering {
+            false => self.last_at,
+            true if self.in_flight > 0 && unanswered > self.max_unanswered => {
+                self.last_at + UNANSWERED_SPACING
+            }
+            true => self.last_at + self.spacing,
         }
+    }
+
+    /// Records a batch, which counts as part of the next round.
+    pub(super) fn record_sent(&mut self, partition: &mut InFlight) {
+        partition.rounds[partition.sent % partition.rounds.len()] = self.sent + 1;
+        partition.sent += 1;
+        self.in_flight += 1;
     }
 
     pub(super) fn record_round(&mut self, now: Instant) {
         (self.last_at, self.is_lingering) = (now, false);
-        self.unanswered = self.unanswered.saturating_add(1);
+        self.sent += 1;
     }
 
-    pub(super) fn record_sent(&mut self) {
-        self.in_flight += 1;
+    /// Records that a partition's oldest batch was acknowledged or has left the session.
+    pub(super) fn record_settled(&mut self, partition: &mut InFlight) {
+        let round = partition.rounds[partition.acknowledged % partition.rounds.len()];
+        partition.acknowledged += 1;
+        self.answered = self.answered.max(round);
+        self.in_flight -= 1;
     }
+}
 
-    /// Records that this many batches were acknowledged or have left the session.
-    pub(super) fn record_settled(&mut self, batches: usize) {
-        self.in_flight -= batches;
-        self.unanswered = 0;
+impl InFlight {
+    pub(super) fn is_empty(&self) -> bool {
+        self.sent == self.acknowledged
     }
 }
 
@@ -72,45 +98,50 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn after_round(linger: Duration) -> (Rounds, Instant) {
+    /// Sends one round to each of `partitions`.
+    fn after_rounds(linger: Duration, partitions: &mut [InFlight]) -> (Rounds, Instant) {
         let now = Instant::now();
-        let mut rounds = Rounds::new(linger, now);
-        rounds.record_sent();
-        rounds.record_round(now);
+        let mut rounds = Rounds::new(linger, 5, now);
+        for partition in partitions {
+            rounds.record_sent(partition);
+            rounds.record_round(now);
+        }
         (rounds, now)
     }
 
     #[test]
     fn a_batch_waits_only_if_it_arrives_while_others_are_in_flight() {
-        let (mut rounds, now) = after_round(2 * MS);
-        rounds.record_settled(1);
+        let mut partitions = [InFlight::default()];
+        let (mut rounds, now) = after_rounds(2 * MS, &mut partitions);
+        rounds.record_settled(&mut partitions[0]);
         assert_eq!(rounds.due_at(), now);
 
-        let (mut rounds, now) = after_round(2 * MS);
+        let (mut rounds, now) = after_rounds(2 * MS, &mut partitions);
         assert_eq!(rounds.due_at(), now + 2 * MS);
-        rounds.record_settled(1);
+        rounds.record_settled(&mut partitions[0]);
         assert_eq!(rounds.due_at(), now + 2 * MS);
     }
 
     #[test]
     fn the_two_waits_add_up_to_the_linger_time() {
         for linger in [Duration::ZERO, 2 * MS, 100 * MS] {
-            let (mut rounds, now) = after_round(linger);
+            let (mut rounds, now) = after_rounds(linger, &mut [InFlight::default()]);
             assert!(rounds.due_at() <= now + MAX_SPACING);
             assert_eq!(rounds.due_at() + partition_linger(linger), now + linger);
         }
     }
 
     #[test]
-    fn rounds_slow_down_until_the_next_acknowledgement() {
-        let (mut rounds, now) = after_round(Duration::ZERO);
-        for _ in 1..MAX_UNANSWERED {
-            assert_eq!(rounds.due_at(), now);
-            rounds.record_sent();
-            rounds.record_round(now);
-        }
+    fn rounds_slow_down_until_a_recent_one_is_answered() {
+        let mut partitions: [InFlight; 7] = Default::default();
+        let (mut rounds, now) = after_rounds(Duration::ZERO, &mut partitions[..5]);
+        assert_eq!(rounds.due_at(), now);
+
+        let mut partitions: [InFlight; 7] = Default::default();
+        let (mut rounds, now) = after_rounds(Duration::ZERO, &mut partitions);
+        rounds.record_settled(&mut partitions[0]);
         assert_eq!(rounds.due_at(), now + UNANSWERED_SPACING);
-        rounds.record_settled(1);
+        rounds.record_settled(&mut partitions[6]);
         assert_eq!(rounds.due_at(), now);
     }
 }

@@ -19,7 +19,7 @@ use super::builders::Builder;
 use super::producer_ids::ProducerIds;
 use super::pump::{Leftover, Pump};
 use super::queue::Next;
-use super::rounds::Rounds;
+use super::rounds::{InFlight, Rounds};
 use super::sender::Sender;
 use crate::ClientError;
 use crate::channels::{
@@ -59,7 +59,7 @@ struct Partition {
     state: State,
     credit: i64,
     /// The frames on the channel that await an acknowledgement.
-    unacknowledged: usize,
+    in_flight: InFlight,
     /// Since when a response is due, unless that has triggered a leader check.
     awaited_since: Option<Instant>,
     leftover: Leftover,
@@ -90,7 +90,11 @@ pub(super) async fn run(sender: Arc<Sender>, entrance: Entrance<Box<Pump>>) {
     };
     let runtime = &sender.client.shared().runtime;
     let mut session = Session {
-        rounds: Rounds::new(sender.options.linger, runtime.now()),
+        rounds: Rounds::new(
+            sender.options.linger,
+            sender.options.max_in_flight,
+            runtime.now(),
+        ),
         alarm: Alarm::new(runtime),
         has_other_brokers: false,
         sender,
@@ -166,7 +170,7 @@ impl Session {
                 pump,
                 state: State::Closed,
                 credit: 0,
-                unacknowledged: 0,
+                in_flight: InFlight::default(),
                 awaited_since: None,
                 leftover: Leftover::default(),
                 is_blocked: false,
@@ -224,9 +228,8 @@ impl Session {
                     self.spares.extend(queue.take_spare());
                     partition.credit -= frame.len() as i64;
                     if self.sender.options.acks != Acks::None {
-                        partition.unacknowledged += 1;
                         partition.awaited_since.get_or_insert(now);
-                        self.rounds.record_sent();
+                        self.rounds.record_sent(&mut partition.in_flight);
                     }
                     self.counts.record_frame(&frame);
                     let is_drained = !queue.has_unsent() && partition.leftover.open_until.is_none();
@@ -346,10 +349,9 @@ impl Session {
             return;
         };
         match (event, partition.state) {
-            (Event::Ack(ack), State::Open) if partition.unacknowledged > 0 => {
-                partition.unacknowledged -= 1;
-                partition.awaited_since = (partition.unacknowledged > 0).then_some(now);
-                self.rounds.record_settled(1);
+            (Event::Ack(ack), State::Open) if !partition.in_flight.is_empty() => {
+                self.rounds.record_settled(&mut partition.in_flight);
+                partition.awaited_since = (!partition.in_flight.is_empty()).then_some(now);
                 self.counts.rejected_batches += u64::from(ack.code != 0);
                 if let Err(error) = partition.pump.handle_ack(now, &ack) {
                     return self.evict(id, error);
@@ -394,7 +396,7 @@ impl Session {
                     continue;
                 };
                 let link = &self.entrance.link;
-                if partition.state != State::Opening && partition.unacknowledged == 0 {
+                if partition.state != State::Opening && partition.in_flight.is_empty() {
                     continue;
                 }
                 if self.sender.client.leads_to(link, partition.pump.log()) {
@@ -439,8 +441,10 @@ impl Session {
     }
 
     fn remove(&mut self, id: ChannelId) -> Option<Partition> {
-        let partition = self.channels.remove(id)?;
-        self.rounds.record_settled(partition.unacknowledged);
+        let mut partition = self.channels.remove(id)?;
+        while !partition.in_flight.is_empty() {
+            self.rounds.record_settled(&mut partition.in_flight);
+        }
         self.producer_ids.forget(id);
         Some(partition)
     }
