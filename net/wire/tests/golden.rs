@@ -24,6 +24,9 @@ fn messages_match_golden_bytes() {
     for (name, bytes) in samples::records() {
         actual += &format!("{name} {}\n", hex(&bytes));
     }
+    for (name, bytes) in samples::encoded_channel_records() {
+        actual += &format!("{name} {}\n", hex(&bytes));
+    }
     let mut message = bytes::BytesMut::new();
     millrace_wire::put_quorum_message(&mut message, b"vote");
     actual += &format!("quorum.message {}\n", hex(&message));

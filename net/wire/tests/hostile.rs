@@ -13,10 +13,10 @@ use std::num::Wrapping;
 use bytes::{Bytes, BytesMut};
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, LogId, Timestamp};
 use millrace_wire::{
-    ChunkQueue, DecodeError, FollowerRecord, FrameReadError, FrameReader, LeaderBody, LeaderRecord,
-    MAX_MESSAGE_LEN, MAX_RUN_LEN, Message, MessageReader, PREFACE_LEN, Preface, PrefaceError,
-    QuorumReader, Record, RecordReader, ReplicaMark, Request, Response, StreamKind, decode, encode,
-    fuzz, put_quorum_message,
+    ChannelRecord, ChunkQueue, DecodeError, FollowerRecord, FrameReadError, FrameReader,
+    LeaderBody, LeaderRecord, MAX_MESSAGE_LEN, MAX_RUN_LEN, Message, MessageReader, PREFACE_LEN,
+    Preface, PrefaceError, QuorumReader, Record, RecordReader, ReplicaMark, Request, Response,
+    StreamKind, decode, encode, fuzz, put_quorum_message,
 };
 
 /// A small generator, so that a run is the same everywhere.
@@ -102,6 +102,11 @@ fn a_short_run_of_each_fuzz_body() {
         .map(|(_, bytes)| bytes)
         .chain([frame(LogId::default()), frame(samples::log())])
         .chain(samples::records().into_iter().map(|(_, bytes)| bytes))
+        .chain(
+            samples::encoded_channel_records()
+                .into_iter()
+                .map(|(_, bytes)| bytes),
+        )
         .collect();
     for _ in 0..20_000 {
         let mut data = seeds[random.below(seeds.len())].clone();
@@ -116,6 +121,7 @@ fn a_short_run_of_each_fuzz_body() {
         fuzz::acks(&data);
         fuzz::records(&data);
         fuzz::quorum(&data);
+        fuzz::channels(&[&random.next().to_le_bytes()[..1], &data].concat());
     }
 }
 
@@ -218,6 +224,40 @@ fn truncated_and_corrupted_records_never_panic() {
             flipped[bit / 8] ^= 1 << (bit % 8);
             let _ = FollowerRecord::from_bytes(&flipped);
             let _ = LeaderRecord::from_bytes(&flipped);
+        }
+    }
+}
+
+#[test]
+fn a_channel_record_is_read_when_its_last_byte_arrives() {
+    let encoded = samples::encoded_channel_records();
+    for ((name, channel, record), (_, bytes)) in samples::channel_records().into_iter().zip(encoded)
+    {
+        let mut chunks = ChunkQueue::default();
+        for byte in bytes {
+            assert_eq!(ChannelRecord::read(&mut chunks), Ok(None), "{name}");
+            chunks.push(vec![byte].into());
+        }
+        assert_eq!(
+            ChannelRecord::read(&mut chunks),
+            Ok(Some((channel, record)))
+        );
+        assert!(chunks.is_empty(), "{name}");
+    }
+}
+
+#[test]
+fn a_bit_flip_in_a_channel_record_is_a_record_or_names_what_was_expected() {
+    for (name, bytes) in samples::encoded_channel_records() {
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            fuzz::channels(&[&[0], &flipped[..]].concat());
+            let mut chunks = ChunkQueue::default();
+            chunks.push(flipped.into());
+            if let Err(error) = ChannelRecord::read(&mut chunks) {
+                assert!(error.to_string().contains("expected"), "{name}: {error}");
+            }
         }
     }
 }

@@ -26,6 +26,7 @@ const BODIES: [(&str, Body); 15] = [
     ("wire::frames", millrace_wire::fuzz::frames),
     ("wire::acks", millrace_wire::fuzz::acks),
     ("wire::records", millrace_wire::fuzz::records),
+    ("wire::channels", millrace_wire::fuzz::channels),
     ("wire::quorum", millrace_wire::fuzz::quorum),
     ("model::frame", millrace_model::fuzz::frame),
     ("model::write_header", millrace_model::fuzz::write_header),

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
 mod access;
+mod channels;
 mod cluster;
 mod groups;
 mod logs;
@@ -10,6 +11,7 @@ mod queues;
 mod replica;
 mod transactions;
 
+pub(crate) use channels::{channel_records, encoded_channel_records};
 pub(crate) use replica::records;
 
 use millrace_model::{
@@ -296,6 +298,7 @@ pub(crate) fn encoded() -> Vec<(String, Vec<u8>)> {
     };
     let bytes = encode(StreamKind::InterBroker, &request).unwrap();
     samples.push(("inter_broker".into(), bytes));
+    samples.extend(channels::opening_messages());
     samples
         .into_iter()
         .map(|(name, bytes)| (name, bytes.to_vec()))

@@ -6,11 +6,12 @@ use millrace_model::{
     ProducerId, ShardId, Timestamp, TopicId,
 };
 use millrace_wire::{
-    Ack, Acks, BrokerInfo, ClusterAsk, ConsumeOpen, ConsumeOpened, FollowerBody, FollowerRecord,
-    InterBrokerApi, InterBrokerRequest, LeaderBody, LeaderRecord, Message, Metadata, OffsetSpec,
-    PREFACE_LEN, PartitionLeader, PartitionReplicas, PartitionState, ProduceOpen, ProduceOpened,
-    Record, ReplicaMark, Request, Response, StreamKind, Topic, TopicConfig, TopicDescription,
-    WireError, encode, fuzz, put_quorum_message,
+    Ack, Acks, BrokerInfo, ChannelId, ChannelRecord, ClusterAsk, ConsumeChannelsOpen, ConsumeOpen,
+    ConsumeOpened, FollowerBody, FollowerRecord, InterBrokerApi, InterBrokerRequest, LeaderBody,
+    LeaderRecord, Message, Metadata, OffsetSpec, PREFACE_LEN, PartitionLeader, PartitionReplicas,
+    PartitionState, ProduceChannelsOpen, ProduceOpen, ProduceOpened, Record, ReplicaMark, Request,
+    Response, StreamKind, Topic, TopicConfig, TopicDescription, WireError, encode, fuzz,
+    put_quorum_message,
 };
 
 use super::super::Target;
@@ -28,6 +29,7 @@ pub(super) fn targets() -> Vec<Target> {
         Target::new("wire::frames", fuzz::frames, frames()),
         Target::new("wire::acks", fuzz::acks, acks()),
         Target::new("wire::records", fuzz::records, records()),
+        Target::new("wire::channels", fuzz::channels, channels()),
         Target::new("wire::quorum", fuzz::quorum, quorum()),
     ]
 }
@@ -197,6 +199,19 @@ fn messages() -> Vec<Vec<u8>> {
         encoded(kind, &opened),
         encoded(
             kind,
+            &ProduceChannelsOpen {
+                acks: Acks::All,
+                transactional_id: Some("billing-1".into()),
+            },
+        ),
+        encoded(
+            kind,
+            &ConsumeChannelsOpen {
+                reads_uncommitted: true,
+            },
+        ),
+        encoded(
+            kind,
             &InterBrokerRequest {
                 api: InterBrokerApi::ShareGroup,
                 forward_to: Some(BrokerId(2)),
@@ -252,6 +267,50 @@ fn acks() -> Vec<Vec<u8>> {
     ];
     let bytes: Vec<u8> = acks.iter().flat_map(|ack| ack.to_bytes()).collect();
     vec![[&[CHUNK_SELECTOR], bytes.as_slice()].concat()]
+}
+
+/// Returns both directions of streams of channels: records, and the frames that they announce.
+fn channels() -> Vec<Vec<u8>> {
+    let (log, from) = (log(), OffsetSpec::At(Offset(3)));
+    let client = [
+        ChannelRecord::OpenProduce(log),
+        ChannelRecord::Frames(32),
+        ChannelRecord::OpenConsume {
+            open: ConsumeOpen { log, from },
+            from_replica: true,
+        },
+        ChannelRecord::Credit(1 << 16),
+        ChannelRecord::Close,
+    ];
+    let broker = [
+        ChannelRecord::ProduceOpened(ProduceOpened {
+            max_message_bytes: 1_000,
+            on_owning_shard: true,
+        }),
+        ChannelRecord::Ack(Ack::refused(ErrorCode::MessageTooLarge, Offset(5))),
+        ChannelRecord::ConsumeOpened(ConsumeOpened {
+            start: Offset(3),
+            log_start: Offset(1),
+            high_watermark: Offset(9),
+            on_owning_shard: false,
+        }),
+        ChannelRecord::Frames(32),
+        ChannelRecord::Closed(WireError {
+            code: 3,
+            message: "no such topic".into(),
+        }),
+    ];
+    let stream = |records: [ChannelRecord; 5]| {
+        let mut bytes = bytes::BytesMut::from(&[CHUNK_SELECTOR][..]);
+        for record in records {
+            record.put(ChannelId(5), &mut bytes);
+            if let ChannelRecord::Frames(len) = record {
+                bytes.resize(bytes.len() + len as usize, 0);
+            }
+        }
+        bytes.to_vec()
+    };
+    vec![stream(client), stream(broker)]
 }
 
 /// Returns quorum messages and a broker name.
