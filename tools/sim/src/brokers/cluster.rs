@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_runtime::simulated::Outcome;
+use millrace_runtime::{Class, spawn};
 
 use super::client::{CoordinatorType, pause, retry};
 use super::consumer::Position;
@@ -14,8 +15,10 @@ use super::fault_free;
 use super::faults::Fault;
 use super::fetched::IsolationLevel;
 use super::groups;
-use super::history::{self, Clients, FAULT_PHASE, FIRST_NATIVE, History, Reader, is_idempotent};
-use super::native::{NativeConsumer, NativeProducer};
+use super::history::{
+    self, Clients, FAULT_PHASE, FIRST_NATIVE, History, PLAIN_NATIVE, Reader, is_idempotent,
+};
+use super::native::{Carriers, NativeConsumer, NativeProducer};
 use super::nemesis::Nemesis;
 use super::operator::Operator;
 use super::producer::Producer;
@@ -65,10 +68,10 @@ impl History {
         tracing::debug!(?profile, "starting a history");
         self.prepare(profile, nemesis)?;
         let mut tasks = self.produce(random);
-        tasks.extend(self.produce_natively());
+        tasks.extend(self.produce_natively(random));
         tasks.extend(self.change_cluster(profile));
         let mut readers = self.consume();
-        readers.extend(self.consume_natively());
+        readers.extend(self.consume_natively(random));
         if profile.has_isr_faults {
             self.set_isr_delays(true);
             // Restart a broker so that a replica has to rejoin the ISR.
@@ -213,40 +216,67 @@ impl History {
         tasks
     }
 
-    /// Starts a native producer for each partition.
-    fn produce_natively(&self) -> Vec<Outcome<()>> {
-        let producer = |partition: i32| {
+    /// Starts native producers that share streams, and one that has its own.
+    fn produce_natively(&self, random: &mut fastrand::Rng) -> [Outcome<()>; 2] {
+        let (main, shared) = (&self.context, Carriers::channels());
+        let producer = |context: &ClientContext, carriers: &Carriers, number, partition| {
             let producer = NativeProducer {
-                context: self.context.clone(),
-                number: FIRST_NATIVE + partition.unsigned_abs(),
+                context: context.clone(),
+                carriers: carriers.clone(),
+                number,
                 partition,
             };
-            self.client(producer.run())
+            producer.run()
         };
-        (0..self.context.partitions).map(producer).collect()
+        let mut any_partition = || random.i32(0..main.partitions);
+        let idempotent = (0..main.partitions).map(|it| producer(main, &shared, FIRST_NATIVE, it));
+        let plain = [(main, any_partition()), (&self.unreplicated, 0)];
+        let plain = plain.map(|(context, it)| producer(context, &shared, PLAIN_NATIVE, it));
+        let alone = producer(main, &Carriers::Streams, FIRST_NATIVE + 1, any_partition());
+        [self.clients(idempotent.chain(plain)), self.client(alone)]
     }
 
-    /// Starts a native consumer for each partition, and a Kafka consumer for the unreplicated
-    /// topic.
-    fn consume_natively(&self) -> Vec<Reader> {
-        let consumer = |partition| {
+    /// Starts native consumers that share streams, one that has its own, and a Kafka consumer for
+    /// the unreplicated topic.
+    fn consume_natively(&self, random: &mut fastrand::Rng) -> Vec<Reader> {
+        let (main, shared) = (&self.context, Carriers::channels());
+        let mut readers = vec![self.read(&self.unreplicated, 0, IsolationLevel::Uncommitted)];
+        let mut consumer = |context: &ClientContext, carriers: &Carriers, partition| {
             let position = Rc::new(Cell::new(Position::default()));
-            let consumer = NativeConsumer {
-                context: self.context.clone(),
-                partition,
-                position: Rc::clone(&position),
-            };
-            self.client(consumer.run());
-            Reader {
+            readers.push(Reader {
                 partition,
                 isolation_level: IsolationLevel::Committed,
+                position: Rc::clone(&position),
+                ledger: Rc::clone(&context.ledger),
+            });
+            let consumer = NativeConsumer {
+                context: context.clone(),
+                carriers: carriers.clone(),
+                partition,
                 position,
-                ledger: Rc::clone(&self.context.ledger),
-            }
+            };
+            consumer.run()
         };
-        let native_consumers = (0..self.context.partitions).map(consumer);
-        let unreplicated = self.read(&self.unreplicated, 0, IsolationLevel::Uncommitted);
-        native_consumers.chain([unreplicated]).collect()
+        let partitions = (0..main.partitions).map(|it| (main, it));
+        let partitions = partitions.chain([(&self.unreplicated, 0)]);
+        self.clients(partitions.map(|(context, it)| consumer(context, &shared, it)));
+        let partition = random.i32(0..main.partitions);
+        self.client(consumer(main, &Carriers::Streams, partition));
+        readers
+    }
+
+    /// Starts clients in one process.
+    fn clients(
+        &self,
+        clients: impl Iterator<Item = impl Future<Output = ()> + 'static>,
+    ) -> Outcome<()> {
+        let clients = Vec::from_iter(clients);
+        self.client(async move {
+            let tasks = clients.into_iter().map(|it| spawn(Class::Foreground, it));
+            for task in Vec::from_iter(tasks) {
+                task.await;
+            }
+        })
     }
 
     /// Advances time until the cluster reaches the state that the operator requested, then checks

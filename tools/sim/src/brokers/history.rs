@@ -162,8 +162,11 @@ impl Reader {
 /// The client tasks that will finish, and the consumers.
 pub(super) type Clients = (Vec<Outcome<()>>, Vec<Reader>);
 
-/// The first producer number for native producers.
+/// The first producer number for idempotent native producers.
 pub(super) const FIRST_NATIVE: u32 = 50;
+
+/// The number of the native producers without a producer id.
+pub(super) const PLAIN_NATIVE: u32 = 48;
 
 /// Whether the ledger checks this producer's sequence. Every third Kafka producer has no producer
 /// id, and transactional producers may abort.

@@ -1,7 +1,7 @@
 //! Records the responses that clients received and checks them for consistency.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::trace::{Violation, ensure};
 
@@ -38,6 +38,8 @@ struct Partition {
     acknowledged: BTreeMap<RecordId, Option<u64>>,
     /// The log start offset when each record was acknowledged, if the topic has retention.
     start_at_ack: BTreeMap<RecordId, u64>,
+    /// The records that were sent once, and that a broker has reported as not appended.
+    not_appended: BTreeSet<RecordId>,
     /// The end of the acknowledged records.
     end: u64,
     /// For each leader epoch that was observed before all later ones, the acknowledged end at that
@@ -80,6 +82,11 @@ impl Ledger {
             state.end = state.end.max(offset.map_or(0, |offset| offset + 1));
             offset.map_or(Ok(()), |offset| state.record_at(partition, offset, id))
         }));
+    }
+
+    /// Records that a record must never be read.
+    pub(super) fn record_not_appended(&self, partition: i32, id: RecordId) {
+        self.with_partition(partition, |state| state.not_appended.insert(id));
     }
 
     /// Records the log start offset at the time of an acknowledgement.
@@ -300,6 +307,10 @@ impl Partition {
         // The number and offset of each producer's last record.
         let mut last: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         for (offset, id) in self.records.range(..end) {
+            ensure!(
+                !self.not_appended.contains(id),
+                "partition {partition}: {id:?} is at {offset}, but was reported as not appended"
+            );
             let previous_offset = offsets.insert(*id, *offset);
             if !idempotent(id.producer) {
                 continue;
@@ -343,6 +354,21 @@ impl Partition {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_record_that_was_not_appended_must_not_be_read() {
+        for (number, is_valid) in [(0, false), (1, true)] {
+            let ledger = Ledger::default();
+            let record = |number| RecordId {
+                producer: 3,
+                number,
+            };
+            ledger.record_read(0, 0, record(0));
+            ledger.record_not_appended(0, record(number));
+            ledger.audit(0, 1, |_| false);
+            assert_eq!(ledger.violation().is_none(), is_valid);
+        }
+    }
 
     #[test]
     fn retention_does_not_hide_skipped_records() {

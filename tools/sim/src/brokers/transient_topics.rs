@@ -5,18 +5,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use futures_lite::future::zip;
 use millrace_kafka::ProduceRequest;
-use millrace_model::{BatchBuilder, BatchSpec, ErrorCode};
+use millrace_model::ErrorCode;
 use millrace_runtime::{random, sleep};
-use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, StreamKind};
 
-use super::client::{MAX_RESPONSE_TIME, NoResponse, PRODUCE, pause, retry, with_timeout};
+use super::client::{MAX_RESPONSE_TIME, PRODUCE, pause, retry};
 use super::context::ClientContext;
 use super::machine::Machine;
-use super::native::{Leader, OpenStream, READ_LEN};
-use super::requests;
+use super::native::{Carriers, filler_frame};
 use super::topics::{code_of, produce_filler, try_create, try_delete};
 use crate::trace::{Violation, ensure};
 
@@ -42,9 +39,10 @@ pub(super) async fn create_and_delete(context: ClientContext) {
         // Give the topic's leader time to start.
         pause().await;
         let writing = async {
-            match random().is_multiple_of(2) {
-                true => write(&context, &name).await,
-                false => write_natively(&context, &name).await,
+            match random() % 4 {
+                0 => write_natively(&context, &name, Carriers::Streams).await,
+                1 => write_natively(&context, &name, Carriers::channels()).await,
+                _ => write(&context, &name).await,
             }
         };
         let deleting = async {
@@ -83,39 +81,23 @@ async fn write(context: &ClientContext, name: &str) -> Option<()> {
     Some(())
 }
 
-/// Like `write`, on a native stream, where no request timeout can mask a missing response.
-async fn write_natively(context: &ClientContext, name: &str) -> Option<()> {
-    let Leader { link, log, .. } = context.client.native_leader(name, 0).await?;
-    let acks = Acks::All;
-    let open = ProduceOpen { log, acks };
-    let opened = link.open::<ProduceOpened>(StreamKind::Produce, &open);
-    let OpenStream {
-        send, recv, rest, ..
-    } = opened.await?.ok()?;
-    let (mut builder, mut frame) = (BatchBuilder::new(), BytesMut::new());
-    let added = builder.append(None, Some(b" "), [], requests::timestamp());
-    added.expect("one record fits in a batch");
-    let built = builder.build_frame(log, &BatchSpec::default(), &mut frame);
-    built.expect("the batch has a record");
-    let (mut acks, mut in_flight, mut sent) = (AckReader::new(rest), 0, 0);
+/// Like `write`, on a native stream or channel, where no request timeout can mask a missing response.
+async fn write_natively(context: &ClientContext, name: &str, carriers: Carriers) -> Option<()> {
+    let leader = context.client.native_leader(name, 0).await?;
+    let carrier = carriers.for_producer(&leader).await?;
+    let mut sink = carrier.produce(leader.log).await?.ok()?;
+    let frame = filler_frame(leader.log, 1);
+    let (mut in_flight, mut sent) = (0, 0);
     loop {
         // A broker that stops reading must still respond to what it has read, or end the stream.
-        while in_flight < MAX_IN_FLIGHT && sent < MAX_BATCHES && send.write(&frame).await.is_ok() {
+        while in_flight < MAX_IN_FLIGHT && sent < MAX_BATCHES && sink.send(&frame).await.is_some() {
             (in_flight, sent) = (in_flight + 1, sent + 1);
         }
         if in_flight == 0 {
             return Some(());
         }
-        let read = async { Some(recv.read(READ_LEN).await) };
-        let Some(read) = with_timeout(MAX_RESPONSE_TIME, read).await else {
-            context.on_timeout(NoResponse::TimedOut, WRITER);
-            return None;
-        };
-        acks.push(read.ok()??);
-        while let Some(ack) = acks.next_ack() {
-            (ack.error() == ErrorCode::None).then_some(())?;
-            in_flight -= 1;
-        }
+        (sink.ack().await?.error() == ErrorCode::None).then_some(())?;
+        in_flight -= 1;
     }
 }
 

@@ -1,14 +1,15 @@
-//! A native-protocol consumer that reads one partition from its start, over a stream on which the
-//! leader pushes frames.
+//! A native-protocol consumer that reads one partition from its start, over a stream or channel on
+//! which the leader pushes frames.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
-use bytes::Bytes;
-use millrace_model::{Decompressor, ErrorCode, Frame, LogId, MAX_FRAME_LEN, Offset};
-use millrace_wire::{ConsumeOpen, ConsumeOpened, FrameReader, OffsetSpec, StreamKind};
+use millrace_model::{Decompressor, ErrorCode, Frame, LogId, Offset};
+use millrace_runtime::random;
+use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec};
 
-use super::{Leader, NativeLink, OpenStream, READ_LEN};
+use super::Leader;
+use super::carrier::{Carriers, random_window};
 use crate::brokers::client::pause;
 use crate::brokers::consumer::Position;
 use crate::brokers::context::ClientContext;
@@ -18,9 +19,13 @@ use crate::trace::{Violation, ensure};
 /// The decompression limit in bytes.
 const MAX_DECOMPRESSED_LEN: usize = 16 << 20;
 
+/// The consumer opens its partition again after this many frames on average.
+const FRAMES_PER_OPENING: u64 = 64;
+
 /// A native consumer that reports its records to the ledger.
 pub(in crate::brokers) struct NativeConsumer {
     pub(in crate::brokers) context: ClientContext,
+    pub(in crate::brokers) carriers: Carriers,
     pub(in crate::brokers) partition: i32,
     /// The consumer's progress. It learns the high watermark when a stream opens and from the
     /// frames that arrive.
@@ -37,9 +42,9 @@ impl NativeConsumer {
                 .native_leader(self.context.topic, self.partition)
                 .await
             {
-                Some(Leader { link, log, epoch }) if epoch >= newest => {
-                    newest = epoch;
-                    self.consume(link, log).await;
+                Some(leader) if leader.epoch >= newest => {
+                    newest = leader.epoch;
+                    self.consume(leader).await;
                     pause().await;
                 }
                 _ => pause().await,
@@ -47,20 +52,21 @@ impl NativeConsumer {
         }
     }
 
-    /// Reads from one leader until the stream ends.
-    async fn consume(&self, link: NativeLink, log: LogId) -> Option<()> {
+    /// Reads from one leader for a while.
+    async fn consume(&self, leader: Leader) -> Option<()> {
+        let (carrier, log) = (self.carriers.for_consumer(&leader).await?, leader.log);
+        let open = |from| carrier.consume(ConsumeOpen { log, from }, random_window());
         let next = self.position.get().next;
-        let from = OffsetSpec::At(Offset(next));
-        let opened = match self.open(&link, log, from).await? {
+        let mut source = match open(OffsetSpec::At(Offset(next))).await? {
             // Either the next records were deleted, or the log ends before them, which is a
             // violation.
             Err(ErrorCode::OffsetOutOfRange) => {
-                let opened = self.open(&link, log, OffsetSpec::Earliest).await?.ok()?;
+                let opened = open(OffsetSpec::Earliest).await?.ok()?;
                 let ConsumeOpened {
                     start,
                     high_watermark,
                     ..
-                } = opened.response;
+                } = opened.opened;
                 if start.0 <= next {
                     self.context.note(Err(Violation(format!(
                         "a native consumer of partition {} cannot continue at {next} in \
@@ -73,12 +79,7 @@ impl NativeConsumer {
             }
             opened => opened.ok()?,
         };
-        let OpenStream {
-            recv,
-            rest,
-            response,
-            send: _send,
-        } = opened;
+        let response = source.opened;
         self.context
             .ledger
             .check_log_start(self.partition, response.log_start.0);
@@ -86,29 +87,13 @@ impl NativeConsumer {
             next: next.max(response.start.0),
             high_watermark: response.high_watermark.0,
         });
-        let mut reader = FrameReader::new(log.checksum_seed(), MAX_FRAME_LEN, rest);
-        loop {
-            let header = reader.next_header().expect("the broker sends valid frames");
-            if header.is_some()
-                && let Some(frame) = reader.take_frame()
-            {
-                let result = self.process_frame(log, &frame.concat());
-                self.context.note(result);
-                continue;
+        while let Some(frame) = source.frame().await {
+            self.context.note(self.process_frame(log, &frame));
+            if random().is_multiple_of(FRAMES_PER_OPENING) {
+                break;
             }
-            let chunk: Option<Bytes> = recv.read(READ_LEN).await.ok()?;
-            reader.push(chunk?);
         }
-    }
-
-    async fn open(
-        &self,
-        link: &NativeLink,
-        log: LogId,
-        from: OffsetSpec,
-    ) -> Option<Result<OpenStream<ConsumeOpened>, ErrorCode>> {
-        let open = ConsumeOpen { log, from };
-        link.open(StreamKind::Consume, &open).await
+        source.close().await.map(drop)
     }
 
     fn process_frame(&self, log: LogId, frame: &[u8]) -> Result<(), Violation> {

@@ -1,30 +1,41 @@
 //! Minimal clients for the native protocol. They use simulated streams with QUIC's guarantees: many
 //! streams per connection, and an idle timeout.
 
+mod carrier;
+mod channels;
 mod consumer;
 mod producer;
+mod rounds;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId};
-use millrace_runtime::simulated::ProcessId;
 use millrace_runtime::simulated::network::{
     Call, Connection, Incoming, Outgoing, StreamReadError, Transport, address, connect,
 };
+use millrace_runtime::simulated::{ProcessId, ShardId};
 use millrace_wire::{
     ChunkQueue, Message, MessageReader, Metadata, Request, Response, StreamKind, encode,
     reset_error,
 };
 
+pub(super) use carrier::Carriers;
 pub(super) use consumer::NativeConsumer;
 pub(super) use producer::NativeProducer;
+pub use rounds::StreamPer;
+pub(super) use rounds::{ShardedTopic, filler_frame};
 
 use super::client::{Client, with_timeout};
 use super::machine::QUIC_PORT;
+use super::profile::MAX_LAG_MS;
 
 /// The timeout for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// An upper bound on the response time on an intact connection, under any fault. A stream has no
+/// request timeout, so a stalled follower delays the response.
+const MAX_ACK_TIME: Duration = Duration::from_millis(MAX_LAG_MS as u64 + 20_000);
 
 /// The timeout for connecting. A stopped broker does not reply at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -36,6 +47,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const READ_LEN: usize = 64 << 10;
 
 /// A connection to a broker.
+#[derive(Clone)]
 pub(super) struct NativeLink(Connection);
 
 /// A stream that the broker has accepted.
@@ -49,6 +61,7 @@ pub(super) struct OpenStream<A> {
 
 /// A connection to a partition's leader.
 pub(super) struct Leader {
+    broker: BrokerId,
     pub(super) link: NativeLink,
     pub(super) log: LogId,
     pub(super) epoch: u32,
@@ -57,10 +70,14 @@ pub(super) struct Leader {
 impl NativeLink {
     /// Connects to any shard of a broker, or returns `None` on failure or timeout.
     pub(super) async fn connect(broker: BrokerId) -> Option<Self> {
+        Self::connect_to_shard(broker, None).await
+    }
+
+    async fn connect_to_shard(broker: BrokerId, shard: Option<ShardId>) -> Option<Self> {
         let to = SocketAddr::new(address(ProcessId(broker.0)), QUIC_PORT);
         let call = Call {
             to,
-            shard: None,
+            shard,
             transport: Transport::Quic,
             name: None,
             timeout: IDLE_TIMEOUT,
@@ -193,6 +210,11 @@ impl Client {
             partition: PartitionId(u32::try_from(partition).unwrap_or(0)),
         };
         let link = NativeLink::connect(broker).await?;
-        Some(Leader { link, log, epoch })
+        Some(Leader {
+            broker,
+            link,
+            log,
+            epoch,
+        })
     }
 }
