@@ -6,8 +6,10 @@ use millrace_kafka::{FetchRequest, ProduceRequest};
 use millrace_runtime::simulated::World;
 use millrace_runtime::simulated::counts::{self, Counts};
 use millrace_runtime::sleep;
+use millrace_wire::OffsetSpec;
 
 use super::client::{Client, Link, MAX_RESPONSE_TIME, PRODUCE};
+use super::native::{ShardedTopic, StreamPer};
 use super::requests;
 use super::scripted::{CLIENT, LITTLE_MEMORY, ScriptedCluster, machines};
 use super::topics::{create, ready_leader};
@@ -49,6 +51,10 @@ pub enum Exchange {
     Produce(u32),
     /// A Fetch for all partitions that waits, and one batch for the first partition.
     Fetch(FetchMode),
+    /// A frame on the produce channel of every partition.
+    Channels,
+    /// A consume channel for every partition, and one frame for the first partition.
+    Push,
 }
 
 /// Whether a consumer has a fetch session.
@@ -86,7 +92,8 @@ impl Scenario {
         });
         let batches = match self.exchange {
             Exchange::Produce(requests) => requests * self.partitions.unsigned_abs(),
-            Exchange::Fetch(_) => 1,
+            Exchange::Channels => self.partitions.unsigned_abs(),
+            Exchange::Fetch(_) | Exchange::Push => 1,
         };
         (counts, EXCHANGES * u64::from(batches))
     }
@@ -101,6 +108,14 @@ impl Scenario {
             session: (0, 0),
             offset: 1,
         };
+        let (mut sinks, mut sources) = (None, None);
+        if let Exchange::Channels | Exchange::Push = self.exchange {
+            let topic = ShardedTopic::find(&client, TOPIC, StreamPer::Shard).await;
+            sinks = Some(topic.producer().await);
+            if let Exchange::Push = self.exchange {
+                sources = Some(topic.consumer(OffsetSpec::Latest).await);
+            }
+        }
         for number in 0..WARM_UP + EXCHANGES {
             if number <= WARM_UP {
                 sleep(pause).await;
@@ -115,6 +130,17 @@ impl Scenario {
                     sleep(Duration::from_millis(1)).await;
                     produce(&mut producer, 1, 1).await;
                     consumer.receive().await;
+                }
+                Exchange::Channels | Exchange::Push => {
+                    let sinks = sinks.as_mut().expect("the channels are open");
+                    let Some(sources) = &mut sources else {
+                        sinks
+                            .write_round(self.partitions as usize, RECORD_LEN)
+                            .await;
+                        continue;
+                    };
+                    sinks.write_round(1, RECORD_LEN).await;
+                    sources.read_round(1, 1 + number).await;
                 }
             }
         }

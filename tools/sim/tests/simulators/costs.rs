@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::fs;
 
 use millrace_runtime::simulated::counts::Cost;
-use millrace_sim::brokers::costs::Exchange::{self, Fetch, Produce};
+use millrace_sim::brokers::costs::Exchange::{self, Channels, Fetch, Produce, Push};
 use millrace_sim::brokers::costs::FetchMode::{Full, Session};
 use millrace_sim::brokers::costs::Scenario;
 
@@ -15,7 +15,7 @@ const GOLDEN: &str = "tests/simulators/costs.txt";
 const COSTS: &[Cost] = Cost::ALL.split_at(Cost::DeviceWrite as usize + 1).0;
 
 /// Brokers, shards of each, partitions and requests.
-const SCENARIOS: [(u8, u8, i32, Exchange); 13] = [
+const SCENARIOS: [(u8, u8, i32, Exchange); 19] = [
     (1, 1, 1, Produce(1)),
     (3, 1, 1, Produce(1)),
     (3, 1, 1, Produce(16)),
@@ -29,6 +29,12 @@ const SCENARIOS: [(u8, u8, i32, Exchange); 13] = [
     (1, 32, 1000, Fetch(Session)),
     (1, 32, 2, Fetch(Full)),
     (1, 32, 1000, Fetch(Full)),
+    (1, 1, 1, Channels),
+    (1, 1, 64, Channels),
+    (1, 32, 64, Channels),
+    (1, 1, 1, Push),
+    (1, 1, 1000, Push),
+    (1, 32, 64, Push),
 ];
 
 #[test]

@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use millrace_runtime::simulated::counts::Cost;
-use millrace_sim::brokers::sweep::{Measurement, Operation, Shape};
+use millrace_sim::brokers::sweep::{Measurement, Operation, Shape, StreamPer};
 
 use Dimension::{Clients, Members, Partitions, RecordLen, Shards};
 
@@ -88,7 +88,7 @@ fn measure(operation: Operation, shape: Shape) -> Measurement {
     let measured = operation.measure(shape);
     let (duration, wall_time) = (measured.duration, started_at.elapsed());
     let costs = per_unit(&measured);
-    eprintln!("{operation:?} {shape:?} {duration:.1?} (real {wall_time:.1?})\n  {costs:8.1?}");
+    eprintln!("{operation:?} {shape:?} {duration:.1?} (real {wall_time:.1?})\n  {costs:8.2?}");
     measured
 }
 
@@ -143,10 +143,10 @@ fn sweep(operation: Operation, dimensions: &[Dimension]) {
 }
 
 macro_rules! sweeps {
-    ($($test:ident: $operation:ident $dimensions:expr;)+) => {$(
+    ($($test:ident: $operation:ident $(($per:expr))? [$($dimension:ident),+];)+) => {$(
         #[test]
         fn $test() {
-            sweep(Operation::$operation, &$dimensions);
+            sweep(Operation::$operation $(($per))?, &[$($dimension),+]);
         }
     )+};
 }
@@ -155,6 +155,9 @@ sweeps! {
     produce: Produce [Partitions, Shards, Clients, RecordLen];
     tail_read: TailRead [Partitions, Shards, Clients, RecordLen];
     backlog_read: BacklogRead [Partitions, Shards, Clients, RecordLen];
+    native_produce: NativeProduce(StreamPer::Shard) [Partitions, Shards, RecordLen];
+    native_tail_read: NativeTailRead(StreamPer::Shard) [Partitions, Shards, RecordLen];
+    native_backlog_read: NativeBacklogRead(StreamPer::Shard) [Partitions, Shards, RecordLen];
     catch_up: CatchUp [Partitions, Shards, RecordLen];
     reassignment: Reassign [Partitions, Shards, RecordLen];
     restart: Restart [Partitions, Shards];
@@ -165,6 +168,47 @@ sweeps! {
     classic_rebalance: ClassicRebalance [Partitions, Shards, Members];
     topic_creation: CreateTopic [Partitions, Shards];
     topic_deletion: DeleteTopic [Partitions, Shards];
+}
+
+/// Returns the costs of short native batches that exceed what a stream per shard needs. Those of a
+/// shard's round are shared by a hundred partitions or more.
+fn costs_by_partition(operation: Operation, partitions: usize, shards: usize) -> Vec<Cost> {
+    const MAX_PER_BATCH: [(Cost, f64); 2] = [(Cost::Send, 0.2), (Cost::Poll, 0.9)];
+    let shape = Shape {
+        partitions,
+        shards,
+        record_len: 100,
+        // Without it, each partition's batch becomes durable at another time.
+        journal: "on",
+        ..BASE
+    };
+    let costs = per_unit(&measure(operation, shape));
+    let exceeded = MAX_PER_BATCH
+        .into_iter()
+        .filter(|(cost, max)| costs[*cost as usize] > *max);
+    exceeded.map(|(cost, _)| cost).collect()
+}
+
+#[test]
+fn native_costs_follow_shards_and_fail_with_a_stream_per_partition() {
+    let mut sizes = vec![(200, 2)];
+    if let Some(&partitions @ 1_000..) = Partitions.sizes().last() {
+        sizes.extend([(partitions, 2), (partitions, 64 * partitions / 10_000)]);
+    }
+    for operation in [
+        Operation::NativeProduce,
+        Operation::NativeTailRead,
+        Operation::NativeBacklogRead,
+    ] {
+        let by_shard = operation(StreamPer::Shard);
+        for &(partitions, shards) in &sizes {
+            let exceeded = costs_by_partition(by_shard, partitions, shards);
+            assert_eq!(exceeded, [], "{by_shard:?} of {partitions} on {shards}");
+        }
+        let by_partition = operation(StreamPer::Partition);
+        let exceeded = costs_by_partition(by_partition, sizes[0].0, sizes[0].1);
+        assert_eq!(exceeded, [Cost::Send, Cost::Poll], "{by_partition:?}");
+    }
 }
 
 #[test]

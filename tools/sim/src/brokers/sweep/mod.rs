@@ -3,6 +3,7 @@
 
 mod cluster;
 mod groups;
+mod native;
 mod records;
 
 use std::time::Duration;
@@ -10,6 +11,8 @@ use std::time::Duration;
 use millrace_runtime::simulated::counts::Counts;
 
 use self::cluster::Cluster;
+use self::native::Traffic;
+pub use super::native::StreamPer;
 
 /// The batches that each partition, or each client if there are more, contributes to the work.
 const ROUNDS: usize = 8;
@@ -29,6 +32,12 @@ pub enum Operation {
     TailRead,
     /// Batches that consumers read from the disk.
     BacklogRead,
+    /// Batches that a native client writes to a standalone broker, in rounds over all partitions.
+    NativeProduce(StreamPer),
+    /// Such batches, and their delivery to a waiting native consumer.
+    NativeTailRead(StreamPer),
+    /// Batches that a native consumer reads from the disk.
+    NativeBacklogRead(StreamPer),
     /// Batches that a follower has missed.
     CatchUp,
     /// Batches that move to another broker.
@@ -110,6 +119,12 @@ impl Operation {
             cluster.produce(0..batches);
             cluster
         };
+        let restarted = || {
+            let cluster = filled(1, 1, batches);
+            cluster.restart(batches);
+            cluster.expect_offsets(None, batches);
+            cluster
+        };
         match self {
             Self::Produce => filled(3, 3, 1).count(units, |it| it.produce(1..1 + batches)),
             Self::TailRead => filled(1, 1, 1).count(units + shape.units(readers), |it| {
@@ -117,13 +132,17 @@ impl Operation {
                 it.produce(1..1 + batches);
                 it.finish(&consumers);
             }),
-            Self::BacklogRead => {
-                let cluster = filled(1, 1, batches);
-                cluster.restart(batches);
-                cluster.expect_offsets(None, batches);
-                cluster.count(shape.units(readers), |it| {
-                    it.finish(&it.start_consumers(0..batches));
-                })
+            Self::BacklogRead => restarted().count(shape.units(readers), |it| {
+                it.finish(&it.start_consumers(0..batches));
+            }),
+            Self::NativeProduce(per) => filled(1, 1, 1).count(units, |it| {
+                it.run_native(per, Traffic::Write, 1..1 + batches);
+            }),
+            Self::NativeTailRead(per) => filled(1, 1, 1).count(2 * units, |it| {
+                it.run_native(per, Traffic::WriteAndRead, 1..1 + batches);
+            }),
+            Self::NativeBacklogRead(per) => {
+                restarted().count(units, |it| it.run_native(per, Traffic::Read, 0..batches))
             }
             Self::CatchUp => {
                 let cluster = filled(3, 3, 1);
@@ -142,14 +161,9 @@ impl Operation {
                 cluster.expect_offsets(Some(0), batches - 1);
                 measurement
             }
-            Self::LookupByTime => {
-                let cluster = filled(1, 1, batches);
-                cluster.restart(batches);
-                cluster.expect_offsets(None, batches);
-                cluster.count(partitions, |it| {
-                    it.expect_offsets(Some(batches / 2), batches / 2)
-                })
-            }
+            Self::LookupByTime => restarted().count(partitions, |it| {
+                it.expect_offsets(Some(batches / 2), batches / 2)
+            }),
             Self::CommitOffsets => {
                 let cluster = filled(1, 1, 1);
                 cluster.commit_offsets(shape.clients, 0..1);
