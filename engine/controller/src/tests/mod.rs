@@ -5,6 +5,7 @@
 mod access_guard;
 mod balance;
 mod cluster;
+mod epoch_skips;
 mod foundings;
 mod isolation;
 mod limits;
