@@ -376,3 +376,8 @@ impl<T> Watched<T> {
         .await
     }
 }
+
+#[cfg(test)]
+mod script;
+#[cfg(test)]
+mod tests;
