@@ -135,12 +135,12 @@ impl Scenario {
                     let sinks = sinks.as_mut().expect("the channels are open");
                     let Some(sources) = &mut sources else {
                         sinks
-                            .write_round(self.partitions as usize, RECORD_LEN)
+                            .write_round(0..self.partitions as usize, RECORD_LEN)
                             .await;
                         continue;
                     };
-                    sinks.write_round(1, RECORD_LEN).await;
-                    sources.read_round(1, 1 + number).await;
+                    sinks.write_round(0..1, RECORD_LEN).await;
+                    sources.read_round(0..1, 1 + number).await;
                 }
             }
         }

@@ -2,6 +2,7 @@
 //! shards that own them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::BytesMut;
@@ -108,22 +109,22 @@ impl ShardedTopic {
 }
 
 impl Opened<FrameSink> {
-    /// Writes one record of `len` bytes to each of the first partitions, and waits for the results.
-    pub(in crate::brokers) async fn write_round(&mut self, partitions: usize, len: usize) {
-        for (log, sink) in &self.0[..partitions] {
+    /// Writes one record of `len` bytes to each of these partitions, and waits for the results.
+    pub(in crate::brokers) async fn write_round(&mut self, partitions: Range<usize>, len: usize) {
+        for (log, sink) in &self.0[partitions.clone()] {
             let sent = sink.send(&filler_frame(*log, len)).await;
             sent.expect("the broker reads");
         }
-        for (_, sink) in &mut self.0[..partitions] {
+        for (_, sink) in &mut self.0[partitions] {
             assert_eq!(sink.ack().await.map(|it| it.error()), Some(ErrorCode::None));
         }
     }
 }
 
 impl Opened<FrameSource> {
-    /// Reads the record at `offset` from each of the first partitions.
-    pub(in crate::brokers) async fn read_round(&mut self, partitions: usize, offset: u64) {
-        for (log, source) in &mut self.0[..partitions] {
+    /// Reads the record at `offset` from each of these partitions.
+    pub(in crate::brokers) async fn read_round(&mut self, partitions: Range<usize>, offset: u64) {
+        for (log, source) in &mut self.0[partitions] {
             let frame = source.frame().await.expect("the partition stays open");
             let frame = Frame::check_stored(&frame, log.checksum_seed());
             assert_eq!(frame.map(|it| it.next_offset().0).ok(), Some(offset + 1));

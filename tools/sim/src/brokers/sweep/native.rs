@@ -9,6 +9,10 @@ use super::cluster::Cluster;
 use crate::brokers::context::TOPIC;
 use crate::brokers::native::{ShardedTopic, StreamPer};
 
+/// The bytes that the client has in flight. A larger burst would not fit into the tails of the small
+/// brokers, and a waiting consumer would be served from the disk.
+const MAX_IN_FLIGHT_LEN: usize = 4_000_000;
+
 /// What the client does with each offset.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Traffic {
@@ -31,12 +35,16 @@ impl Cluster {
                 let from = OffsetSpec::At(Offset(offsets.start as u64));
                 consumer = Some(topic.consumer(from).await);
             }
+            let in_flight = MAX_IN_FLIGHT_LEN.div_ceil(shape.record_len);
             for offset in offsets {
-                if let Some(it) = &mut producer {
-                    it.write_round(shape.partitions, shape.record_len).await;
-                }
-                if let Some(it) = &mut consumer {
-                    it.read_round(shape.partitions, offset as u64).await;
+                for first in (0..shape.partitions).step_by(in_flight) {
+                    let partitions = first..shape.partitions.min(first + in_flight);
+                    if let Some(it) = &mut producer {
+                        it.write_round(partitions.clone(), shape.record_len).await;
+                    }
+                    if let Some(it) = &mut consumer {
+                        it.read_round(partitions, offset as u64).await;
+                    }
                 }
             }
         })]);
