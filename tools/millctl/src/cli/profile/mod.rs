@@ -1,5 +1,7 @@
 //! `millctl profile`: samples a local broker's stacks and draws a flame graph by thread.
 
+mod frame;
+mod graph;
 mod perf;
 mod stacks;
 
@@ -7,13 +9,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, value_parser};
-use inferno::flamegraph;
 use millrace_client::{broker_addresses, own_broker_process};
 use serde::Serialize;
 
 use super::connect::BrokerOptions;
 use super::exit::{Exit, Failure};
 use super::output::{Output, note, table};
+use stacks::Function;
+
+/// The number of functions in the report.
+const LARGEST_FUNCTIONS: usize = 10;
 
 #[derive(Debug, Args)]
 pub(super) struct Profile {
@@ -29,7 +34,7 @@ pub(super) struct Profile {
     /// The SVG file to write.
     #[arg(long, short, value_name = "FILE", default_value = "profile.svg")]
     output: PathBuf,
-    /// Also write the stacks in the folded format, which other profile viewers read.
+    /// Also write the unabridged stacks in the folded format, which other profile viewers read.
     #[arg(long, value_name = "FILE")]
     folded: Option<PathBuf>,
 }
@@ -40,6 +45,8 @@ struct Report {
     pid: u32,
     /// Samples by thread name.
     samples: BTreeMap<String, u64>,
+    /// The functions with the most samples of their own.
+    functions: Vec<Function>,
     warnings: Vec<&'static str>,
 }
 
@@ -59,14 +66,14 @@ pub(super) async fn run(
             "there are no samples: profile the broker while it is under load",
         ));
     }
-    let folded = stacks.folded();
-    write(&profile.output, &draw(&folded, pid)?)?;
+    write(&profile.output, &graph::draw(&stacks, pid)?)?;
     if let Some(path) = &profile.folded {
-        write(path, folded.as_bytes())?;
+        write(path, stacks.folded().as_bytes())?;
     }
     let report = Report {
         file: profile.output.display().to_string(),
         pid,
+        functions: stacks.largest_functions(LARGEST_FUNCTIONS),
         warnings: stacks.warnings(),
         samples: stacks.by_thread,
     };
@@ -78,7 +85,12 @@ pub(super) async fn run(
                 .iter()
                 .map(|(thread, samples)| vec![thread.clone(), samples.to_string()]),
         );
-        let mut text = format!("{}\nwrote {}", table(&rows).trim_end(), report.file);
+        let mut text = format!(
+            "{}\n{}\nwrote {}",
+            table(&rows),
+            function_table(report),
+            report.file
+        );
         for warning in &report.warnings {
             text += &format!("\nwarning: {warning}");
         }
@@ -112,17 +124,22 @@ async fn process(profile: &Profile, broker: &BrokerOptions) -> Result<u32, Failu
         })
 }
 
-fn draw(folded: &str, pid: u32) -> Result<Vec<u8>, Failure> {
-    let mut options = flamegraph::Options::default();
-    options.title = format!("CPU time of process {pid} by thread");
-    options.deterministic = true;
-    options.min_width = 0.1;
-    // The threads are at the top, so that they are visible however deep the stacks are.
-    options.direction = flamegraph::Direction::Inverted;
-    let mut svg = Vec::new();
-    flamegraph::from_lines(&mut options, folded.lines(), &mut svg)
-        .map_err(|error| Failure::new(Exit::Other, format!("cannot draw the graph: {error}")))?;
-    Ok(svg)
+fn function_table(report: &Report) -> String {
+    let total: u64 = report.samples.values().sum();
+    let mut rows = vec![
+        ["SELF%", "CODE", "FUNCTION", "MOSTLY CALLED FROM"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
+    rows.extend(report.functions.iter().map(|it| {
+        vec![
+            format!("{:.1}", 100.0 * it.samples as f64 / total as f64),
+            format!("{:?}", it.code).to_lowercase(),
+            it.name.clone(),
+            it.called_from.clone().unwrap_or_default(),
+        ]
+    }));
+    table(&rows)
 }
 
 fn write(path: &Path, content: &[u8]) -> Result<(), Failure> {
