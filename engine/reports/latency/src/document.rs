@@ -233,6 +233,12 @@ impl Document {
         used.map(|(api, counts)| (api.as_str(), counts)).collect()
     }
 
+    /// Returns the stages and the Kafka APIs that have samples.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&str, &Counts)> {
+        let stages = stage_rows(&self.stages).into_iter();
+        stages.chain(self.request_rows())
+    }
+
     /// Describes the window, for a heading.
     pub(crate) fn describe_window(&self) -> String {
         let scope = match (self.window.as_str(), &self.topic) {

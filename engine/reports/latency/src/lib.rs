@@ -7,6 +7,7 @@
 //! | [`Latency`] | the dense, fixed-size histogram that a shard records into |
 //! | [`Counts`] | the same values in sparse form, for storage and transfer |
 //! | [`Document`] | a broker's latencies in a time window, by stage and optionally by shard |
+//! | [`Recording`], [`Comparison`] | a document with its variation over time, and two of them side by side |
 //! | [`Breakdown`] | the stages of the median and of the slowest writes |
 //! | [`Coverage`] | the brokers that a report covers |
 //! | [`history::HistoryDocument`] | latency and traffic over the last hour |
@@ -43,6 +44,7 @@ pub mod otlp;
 mod packed;
 pub mod page;
 mod problems;
+mod recording;
 mod replicas;
 pub mod sample;
 mod scale;
@@ -63,6 +65,7 @@ pub use held_back::{HeldBackDocument, HeldBackEntry};
 pub use histogram::{Latency, MAX_NANOS, MIN_NANOS};
 pub use packed::PackedLatency;
 pub use problems::{CertificateExpiry, ProblemEntry, ProblemsDocument, RepairCounts};
+pub use recording::Recording;
 pub use replicas::{ReplicaEntry, ReplicasDocument, SingleReplicas, TopicReplicas};
 pub use shard_time::ShardTime;
 pub use slow::{SlowDocument, SlowEntry};

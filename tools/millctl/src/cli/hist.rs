@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use millrace_client::Client;
 use millrace_latency::page::page;
-use millrace_latency::{Comparison, Document, VERSION};
+use millrace_latency::{Comparison, Document, Recording, ShardTime, VERSION};
 use millrace_model::Timestamp;
 use millrace_model::text::to_utf8;
 
@@ -18,6 +18,9 @@ use super::time::{parse_duration_ms, parse_seconds, parse_timestamp};
 
 /// The windows that brokers keep.
 const WINDOWS: [&str; 4] = ["start", "1m", "5m", "10m"];
+
+/// The longest time between two queries of a recording. They keep the recording of a topic alive.
+const MAX_SLICE: Duration = Duration::from_secs(300);
 
 /// Show latency histograms for each stage of a write and each Kafka API, over all brokers.
 #[derive(Debug, Args)]
@@ -42,7 +45,8 @@ pub(super) struct Hist {
     /// Also save the histograms to this file, for --compare.
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
-    /// Compare with saved histograms. With two files, compare them without a broker.
+    /// Compare with saved histograms, or two files without a broker. If both were made with --record,
+    /// the result says which differences are noise.
     #[arg(long, value_name = "FILE", num_args = 1..=2, action = clap::ArgAction::Set, conflicts_with_all = ["format", "per_shard"])]
     compare: Vec<PathBuf>,
     /// Also show each shard separately.
@@ -156,38 +160,61 @@ impl Hist {
     async fn read(&self, client: &Client) -> Result<Document, Failure> {
         let text = fetch(client, self.scope, &self.path(Format::Json)).await?;
         parse(&text)
+            .map(|it| it.document)
             .ok_or_else(|| Failure::new(Exit::Other, "the broker has an incompatible version"))
     }
 
-    async fn record(&self, client: &Client, time: Duration) -> Result<Document, Failure> {
-        let before = self.read(client).await?;
+    async fn record(&self, client: &Client, time: Duration) -> Result<Recording, Failure> {
+        let shards_before = self.read_shards(client).await;
+        let first = self.read(client).await?;
         note(&format!("recording for {time:?}"));
-        let end = tokio::time::Instant::now() + time;
-        loop {
-            // Queries keep the recording of a topic alive.
-            let next = end.min(tokio::time::Instant::now() + Duration::from_secs(300));
-            tokio::time::sleep_until(next).await;
-            let after = self.read(client).await?;
-            if next < end {
-                continue;
-            }
-            if !after.continues(&before) {
+        let start = tokio::time::Instant::now();
+        let count = Recording::SLICES.max(time.div_duration_f64(MAX_SLICE).ceil() as u32);
+        let (mut last, mut slices) = (first.clone(), Vec::new());
+        for slice in 1..=count {
+            tokio::time::sleep_until(start + time / count * slice).await;
+            let next = self.read(client).await?;
+            // A broker that misses one query is covered by the next slice.
+            if next.continues(&last) {
+                slices.push(next.since(&last));
+                last = next;
+            } else if slice == count {
                 return Err(Failure::new(
                     Exit::Connection,
                     "a broker restarted or did not respond during the recording",
                 ));
             }
-            return Ok(Document {
-                window: "recording".to_owned(),
-                ..after.since(&before)
-            });
         }
+        let document = Document {
+            window: "recording".to_owned(),
+            ..last.since(&first)
+        };
+        let mut recording = Recording::new(document, &slices);
+        let shards = shards_before.zip(self.read_shards(client).await);
+        recording.cpu_wait_percent = shards.and_then(|(before, after)| {
+            let interval = after.continues(&before).then(|| after.since(&before))?;
+            let times = interval
+                .shards
+                .iter()
+                .map(|it| ShardTime::new(it, interval.seconds));
+            times.map(|it| it.wait).reduce(f64::max)
+        });
+        Ok(recording)
+    }
+
+    /// Reads the shards' counters, unless they do not fit into a response.
+    async fn read_shards(&self, client: &Client) -> Option<Document> {
+        let report = self
+            .scope
+            .fetch(client, "/hist?format=json&stage=ack&per=shard")
+            .await;
+        Some(parse(&report.ok()?.text)?.document)
     }
 
     fn show_comparison(
         &self,
-        before: &Document,
-        after: &Document,
+        before: &Recording,
+        after: &Recording,
         output: &Output,
     ) -> Result<(), Failure> {
         let comparison = Comparison::new(before, after);
@@ -231,23 +258,28 @@ pub(super) async fn hist(client: &Client, hist: &Hist, output: &Output) -> Resul
     if format == Format::Hgrm && hist.stage.is_none() {
         return Err(Failure::usage("hgrm requires a single stage; add --stage"));
     }
-    let document = match time {
+    let recording = match time {
         Some(time) => hist.record(client, time).await?,
-        None => hist.read(client).await?,
+        None => Recording::new(hist.read(client).await?, &[]),
     };
     // A recording is shown even if it cannot be saved.
     let saved = hist
         .save
         .as_ref()
-        .map_or(Ok(()), |file| write(file, &json(&document)));
+        .map_or(Ok(()), |file| write(file, &json(&recording)));
     let text = match (baseline, format) {
         (Some(baseline), _) => {
-            return saved.and(hist.show_comparison(&baseline, &document, output));
+            return saved.and(hist.show_comparison(&baseline, &recording, output));
         }
-        (None, Format::Text) => document.to_string(),
-        (None, Format::Json) => json(&document),
-        (None, Format::Hgrm) => document.stages.iter().map(|it| it.latency.hgrm()).collect(),
-        (None, Format::Html) => page(&[document]),
+        (None, Format::Text) => recording.document.to_string(),
+        (None, Format::Json) => json(&recording),
+        (None, Format::Hgrm) => recording
+            .document
+            .stages
+            .iter()
+            .map(|it| it.latency.hgrm())
+            .collect(),
+        (None, Format::Html) => page(&[recording.document]),
     };
     saved.and(hist.show(text, output))
 }
@@ -269,16 +301,16 @@ pub(super) fn compare_files(hist: &Hist, output: &Output) -> Result<(), Failure>
     hist.show_comparison(&load(&hist.compare[0])?, &load(&hist.compare[1])?, output)
 }
 
-fn parse(text: &str) -> Option<Document> {
-    let document: Document = serde_json::from_str(text).ok()?;
-    (document.version == VERSION).then_some(document)
+fn parse(text: &str) -> Option<Recording> {
+    let recording: Recording = serde_json::from_str(text).ok()?;
+    (recording.document.version == VERSION).then_some(recording)
 }
 
 fn json(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).expect("all map keys are strings")
 }
 
-fn load(file: &std::path::Path) -> Result<Document, Failure> {
+fn load(file: &std::path::Path) -> Result<Recording, Failure> {
     let name = file.display();
     let bytes = std::fs::read(file)
         .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
@@ -375,7 +407,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for bytes in [wide, text.into_bytes()] {
             std::fs::write(&file, bytes).unwrap();
-            assert_eq!(load(file.path()).unwrap().version, VERSION);
+            assert_eq!(load(file.path()).unwrap().document.version, VERSION);
         }
     }
 
