@@ -76,6 +76,8 @@ export const withOperations = [
       await says(page, '1 open transaction')
       await until(async () => await rows(page, 'Blocked partitions').filter({ hasText: '<till 7>' }).count() === 3, 'the partitions of all brokers')
       await look(page, 'transactions')
+      await page.goto(`${base}topics?match=payments`)
+      await says(page, 'waits for a transaction', 'tbody')
     },
   },
   {

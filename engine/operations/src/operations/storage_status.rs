@@ -110,6 +110,7 @@ fn directory(shard: &Shard, directory: &Directory) -> DirectoryEntry {
         metadata: state.holds_metadata(),
         total_bytes: space.map(|it| it.total),
         usable_bytes: space.map(|it| it.usable),
+        used_bytes: space.map(|it| it.used),
         ..DirectoryEntry::default()
     }
 }

@@ -11,8 +11,9 @@ const EVERY_MS = 60_000
 const MAX_BACKLOGS = 10
 const MAX_MESSAGE = 600
 
-const used = directory => (directory.total_bytes ? 1 - directory.usable_bytes / directory.total_bytes : 0)
-const percent = directory => Math.round(100 * used(directory))
+/** As in `df`, reserved blocks count as neither used nor free. Earlier releases do not report them. */
+const used = ({ total_bytes: total, usable_bytes: free, used_bytes: taken = total - free }) => (total ? taken / (taken + free) : 0)
+const percent = directory => Math.ceil(100 * used(directory))
 const ofAll = (disks, list) => disks.flatMap(({ broker, storage }) => (storage?.[list] ?? []).map(entry => ({ broker, ...entry })))
 const replicaKey = row => `${row.broker}/${row.topic}/${row.partition}`
 const BROKER = { label: 'Broker', id: true, cell: row => row.broker }

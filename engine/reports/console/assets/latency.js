@@ -11,14 +11,14 @@ const EVERY_MS = 5000
 const WINDOWS = [['10s', '10 s'], ['1m', 'minute'], ['10m', '10 min'], ['start', 'since the start']]
 /** The curves end at p99.99, and have this many points for each of its four nines. */
 const POINTS_PER_NINE = 16
-/** Stages with a smaller share of the bar are not labelled. */
-const NAMED = 0.12
 
-/** Renders the shares of the stages in the writes of a band. */
+/** Renders the shares of the stages in the writes of a band, as a bar and its legend. */
 export function composition(band) {
   const parts = stagesOf(band).map(([stage, us]) => ({ stage, part: us / band.total_us, text: `${stage} ${Math.round(100 * us / band.total_us)} %` }))
-  return h('div.parts', { role: 'img', 'aria-label': parts.map(({ text }) => text).join(', ') },
-    parts.map(({ stage, part, text }) => h('div', { class: fill(stage), title: text, style: { 'flex-grow': part } }, part >= NAMED && h('span', text))))
+  return [
+    h('div.parts', { 'aria-hidden': 'true' }, parts.map(({ stage, part, text }) => h('div', { class: fill(stage), title: text, style: { 'flex-grow': part } }, h('span', text)))),
+    h('ul.legend', { 'aria-label': 'Stages' }, parts.map(({ stage, text }) => h('li', h('span.dot', { class: fill(stage) }), text))),
+  ]
 }
 
 /** Returns the stages in a response that a producer waits for. */

@@ -40,7 +40,7 @@ export async function topic(page) {
 const USUAL = ['retention.ms', 'retention.bytes', 'cleanup.policy', 'min.insync.replicas', 'max.message.bytes', 'compression.type', 'segment.bytes']
 
 // Partition states, worst first, and the colours of their squares.
-const UNWELL = ['leaderless', 'damaged', 'under-min-isr', 'under-replicated']
+const UNWELL = ['leaderless', 'damaged', 'under-min-isr', 'under-replicated', 'blocked']
 const SQUARE = 12
 const ACROSS = 100
 

@@ -336,6 +336,12 @@ impl LongTransactions {
         &self.blocked[0]
     }
 
+    /// Returns all partitions.
+    #[must_use]
+    pub fn into_partitions(self) -> Vec<HeldBackEntry> {
+        self.blocked
+    }
+
     /// Describes them. `id` is the transactional ID of the oldest, if it is known.
     #[must_use]
     pub fn finding(&self, id: Option<&str>, coverage: Coverage) -> Finding {

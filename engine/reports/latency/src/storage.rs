@@ -48,6 +48,8 @@ pub struct DirectoryEntry {
     pub total_bytes: Option<u64>,
     /// The space that is available to the broker.
     pub usable_bytes: Option<u64>,
+    /// The space that files occupy. Reserved blocks are neither used nor usable.
+    pub used_bytes: Option<u64>,
     /// The number of its replicas.
     pub replicas: u64,
     /// The size of its replicas.

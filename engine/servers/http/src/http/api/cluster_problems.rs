@@ -1,8 +1,6 @@
 //! The problems on the overview page. Causes come before their effects, and an effect on many topics
 //! is reported once.
 
-use std::time::Duration;
-
 use futures_lite::future::or;
 use millrace_console::commands;
 use millrace_console::health::{
@@ -27,9 +25,6 @@ const MAX_PROBLEMS: usize = 50;
 
 /// Maximum topics, or logs of one broker, that are reported individually.
 const MAX_LISTED: usize = 3;
-
-/// Timeout for finding open transactions, which may read from a slow disk.
-const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Applies the health rules to what the caller may see.
 pub(super) fn findings(
@@ -89,7 +84,7 @@ pub(super) async fn all(
     let mut others: Vec<_> = faults.into_iter().filter_map(finding_to_problem).collect();
     others.extend(topic_problems(&summary.unhealthy, &may_describe));
     let timeout = async {
-        sleep(TRANSACTIONS_TIMEOUT).await;
+        sleep(transactions::TIMEOUT).await;
         let text = "The check for hanging transactions timed out.".to_owned();
         vec![transaction_problem(Severity::Warn, text)]
     };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use futures_lite::future::zip;
 use millrace_console::record::Long;
 use millrace_console::responses::{
     Missing, Partition, Partitions, Setting, Topic, TopicDetails, Topics,
@@ -18,8 +19,13 @@ use millrace_shard::shard::{Shard, partition_count, topic_settings_of};
 use millrace_wire::{PartitionCounts, Trouble};
 
 use super::problem::Problem;
+use super::transactions::long_blocked_partitions;
 use super::{ApiResult, Request, cluster, groups, json};
 use crate::http::console::TopicRates;
+
+/// The states of a topic or partition whose replicas are healthy.
+const FINE: &str = "fine";
+const BLOCKED: &str = "blocked";
 
 /// The sort key of the topic list.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,10 +75,10 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         weights: weights.as_ref(),
     };
     let page = listing::list(request.shard, &request.caller(), requested).await;
-    let damaged = corrupt_topics(request).await?;
+    let faults = Faults::find(request).await?;
     let rows = page.topics.iter();
     let rows: Vec<Topic> = rows
-        .map(|topic| row(request.shard, topic, &rates, &damaged))
+        .map(|topic| row(request.shard, topic, &rates, &faults))
         .collect();
     let last = rows.last().filter(|_| page.has_more);
     Ok(json(&Topics {
@@ -84,20 +90,30 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     }))
 }
 
-/// Returns the topics that have unreadable acknowledged records.
-async fn corrupt_topics(request: &Request<'_>) -> Result<HashSet<String>, Problem> {
-    let brokers = request.console.all_brokers(&request.caller()).await?;
-    let problems = brokers.now.values().flat_map(|it| &it.troubles);
-    let damaged = problems.filter(|it| ["damaged", "offline"].contains(&it.trouble.as_str()));
-    Ok(damaged.map(|it| it.topic.clone()).collect())
+/// The faults of topics that the metadata does not show.
+struct Faults {
+    /// The topics that have unreadable acknowledged records.
+    damaged: HashSet<String>,
+    /// The topics in which a long transaction blocks consumers.
+    blocked: HashSet<String>,
 }
 
-fn row(
-    shard: &Shard,
-    topic: &ClusterTopic,
-    rates: &TopicRates,
-    damaged: &HashSet<String>,
-) -> Topic {
+impl Faults {
+    async fn find(request: &Request<'_>) -> Result<Self, Problem> {
+        let caller = request.caller();
+        let brokers = request.console.all_brokers(&caller);
+        let (brokers, blocked) = zip(brokers, long_blocked_partitions(request)).await;
+        let brokers = brokers?;
+        let problems = brokers.now.values().flat_map(|it| &it.troubles);
+        let damaged = problems.filter(|it| ["damaged", "offline"].contains(&it.trouble.as_str()));
+        Ok(Self {
+            damaged: damaged.map(|it| it.topic.clone()).collect(),
+            blocked: blocked.into_iter().map(|it| it.topic).collect(),
+        })
+    }
+}
+
+fn row(shard: &Shard, topic: &ClusterTopic, rates: &TopicRates, faults: &Faults) -> Topic {
     let cluster = shard.metadata().cluster();
     let settings = topic_settings_of(shard, topic);
     let (sum, rates) = match rates.by_topic.get(&topic.id) {
@@ -111,9 +127,10 @@ fn row(
         partitions: partition_count(topic),
         replication_factor: replicas.max().unwrap_or(0),
         internal: is_internal_topic(&topic.name),
-        state: match damaged.contains(&*topic.name) {
-            true => "damaged",
-            false => state(&cluster, topic),
+        state: match state(&cluster, topic) {
+            _ if faults.damaged.contains(&*topic.name) => "damaged",
+            FINE if faults.blocked.contains(&*topic.name) => BLOCKED,
+            state => state,
         },
         bytes: sum,
         in_bytes: rates.map(|[bytes, _]| bytes),
@@ -143,7 +160,7 @@ fn state(cluster: &Cluster, topic: &ClusterTopic) -> &'static str {
 
 const fn state_of(problem: Option<Trouble>) -> &'static str {
     match problem {
-        None => "fine",
+        None => FINE,
         Some(Trouble::Leaderless) => "leaderless",
         Some(Trouble::UnderMinInSync) => "under-min-isr",
         Some(Trouble::UnderReplicated) => "under-replicated",
@@ -167,9 +184,9 @@ pub(super) async fn describe(request: &Request<'_>, name: &str) -> ApiResult {
     let configs = configs.collect();
     let caller = request.caller();
     let rates = request.console.topic_rates(&caller, false).await?;
-    let damaged = corrupt_topics(request).await?;
+    let faults = Faults::find(request).await?;
     Ok(json(&TopicDetails {
-        topic: row(shard, &topic, &rates, &damaged),
+        topic: row(shard, &topic, &rates, &faults),
         configs,
         groups: groups::of_topic(request, name).await?,
         missing: missing_leaders(shard, std::iter::once(&topic), &rates.failed_brokers),
@@ -189,7 +206,12 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
     let page: Vec<_> = page.collect();
     let logs = page.iter().map(|(log, _)| *log).collect();
     let cluster_queries = &request.console.cluster_queries;
-    let (figures, failed_brokers) = cluster_queries.figures(&request.caller(), logs).await?;
+    let caller = request.caller();
+    let figures = cluster_queries.figures(&caller, logs);
+    let (figures, blocked) = zip(figures, long_blocked_partitions(request)).await;
+    let (figures, failed_brokers) = figures?;
+    let blocked = blocked.iter().filter(|it| it.topic == name);
+    let blocked: HashSet<u32> = blocked.map(|it| it.partition).collect();
     let cluster = shard.metadata().cluster();
     let min = cluster.min_in_sync(&topic);
     let row = |(log, partition): &(LogId, &PartitionState)| {
@@ -202,7 +224,10 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
             leader_epoch: partition.leader_epoch.0,
             replicas: ids(&partition.replicas),
             isr: ids(&partition.in_sync),
-            state: state_of(problem),
+            state: match problem {
+                None if blocked.contains(&log.partition.0) => BLOCKED,
+                problem => state_of(problem),
+            },
             log_start: figures.map(|it| Long(it.log_start.0)),
             high_watermark: figures.map(|it| Long(it.high_watermark.0)),
             log_end: figures.map(|it| Long(it.log_end.0)),

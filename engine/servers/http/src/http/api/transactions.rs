@@ -2,7 +2,10 @@
 //! consumers.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use futures_lite::future::or;
+use millrace_console::health::LongTransactions;
 use millrace_console::record::Long;
 use millrace_console::responses::Missing;
 use millrace_latency::{HeldBackDocument, HeldBackEntry};
@@ -10,15 +13,19 @@ use millrace_model::{BrokerId, sort};
 use millrace_operations::cluster_queries::{ClusterQuery, FailedBroker};
 use millrace_operations::operations::open_transactions::{self, OpenTransactions};
 use millrace_replication::cluster::Operation;
+use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
-use millrace_shard::join;
 use millrace_shard::shard::pace::offload;
+use millrace_shard::{clock, join};
 use serde::Serialize;
 
 use super::{ApiResult, Request, cluster, json};
 
 /// The page on which a broker lists its longest blocked partitions. Earlier releases have it too.
 const BLOCKED_PARTITIONS_PATH: &str = "/held-back?format=json&limit=500";
+
+/// Timeout for finding open transactions, which may read from a slow disk.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum brokers queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
@@ -122,6 +129,21 @@ pub(super) async fn blocked_partitions(request: &Request<'_>) -> BlockedPartitio
         failed_brokers,
         is_truncated,
     }
+}
+
+/// Returns the partitions that the overview reports as blocked by a long transaction. It also
+/// reports a timeout, after which there are none here.
+pub(super) async fn long_blocked_partitions(request: &Request<'_>) -> Vec<HeldBackEntry> {
+    let selected = async {
+        let entries = blocked_partitions(request).await.entries;
+        LongTransactions::select(entries, clock::timestamp().0)
+    };
+    let timeout = async {
+        sleep(TIMEOUT).await;
+        None
+    };
+    let selected = or(selected, timeout).await;
+    selected.map_or_else(Vec::new, LongTransactions::into_partitions)
 }
 
 async fn blocked_partitions_on(
