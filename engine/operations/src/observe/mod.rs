@@ -19,6 +19,7 @@
 //! | `/storage` | `topic` | data directories, stores and backlogs, or the directories of a topic's replicas |
 //! | `/sample` | | the counters that `millctl doctor` evaluates; not served over HTTP |
 //! | `/settings` | | the settings that are not defaults; served by the native server, with DescribeConfigs |
+//! | `/client-settings` | a JSON request | lists or changes quotas and client metrics subscriptions; served only by the native server |
 //! | `/console` | | the address of the console, preceded by `https://` if it uses TLS |
 //!
 //! The first three also take `brokers`, and are rendered by

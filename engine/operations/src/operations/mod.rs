@@ -27,6 +27,7 @@
 //! | `broker_settings` | list a broker's settings |
 //! | `open_transactions`, `disk` | list open transactions; report disk use |
 //! | `quotas` | list and change quotas |
+//! | `client_settings` | serve the requests of `millctl` for quotas and client metrics subscriptions |
 //! | `users` | set and remove passwords |
 //! | `delegation_tokens` | create, renew, expire and list delegation tokens |
 //! | `cluster` | reassign partitions, elect leaders, add and remove brokers and voters |
@@ -46,6 +47,7 @@ pub mod bootstrap;
 pub mod broker_settings;
 pub mod browse;
 mod caller;
+pub mod client_settings;
 pub mod cluster;
 mod decoding;
 pub mod delays;

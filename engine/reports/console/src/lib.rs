@@ -8,6 +8,7 @@
 //! | `record` | records for display: text where possible, truncated if long |
 //! | `restore` | requests and responses about restores from an object store |
 //! | `mirror` | requests and reports of `millctl mirror` |
+//! | `client_settings` | requests of `millctl quota` and `millctl subscription` |
 //! | `query` | the record search language |
 //! | `keys` | the likely partition of a key |
 //! | `health` | the health rules, which `millctl` shares |
@@ -21,6 +22,7 @@
 
 pub mod address;
 pub mod assets;
+pub mod client_settings;
 pub mod commands;
 pub mod health;
 pub mod keys;

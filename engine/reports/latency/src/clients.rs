@@ -110,7 +110,7 @@ impl fmt::Display for ClientsDocument {
         if self.clients.is_empty() {
             return writeln!(
                 f,
-                "no client reports metrics: create a subscription with kafka-client-metrics.sh; it applies to clients that connect afterwards"
+                "no client reports metrics: create a subscription with `millctl subscription set all`; it applies to clients that connect afterwards"
             );
         }
         write!(f, "{:>6}", "AGE")?;

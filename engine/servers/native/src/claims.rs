@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use millrace_model::TopicId;
 use millrace_operations::coordinator::groups::Groups;
+use millrace_operations::operations::client_settings;
 use millrace_security::requirements::NativeApi;
 use millrace_shard::shard::Shard;
 use millrace_wire::{ClusterAsk, GroupRequest, QueueRequest, Request, TransactionRequest};
@@ -145,6 +146,9 @@ pub(super) fn of(shard: &Rc<Shard>, request: &Request) -> Vec<Claim> {
         Request::Access(_) => {
             let subjects = [Topics, Groups, Transactions, Cluster, Copies];
             subjects.map(|it| it.all(Write)).into()
+        }
+        Request::Observe { path } if path.starts_with(client_settings::PATH) => {
+            vec![Cluster.all(Write)]
         }
         Request::Restore(_) | Request::Mirror(_) => vec![Copies.all(Write)],
         Request::InitProducerId

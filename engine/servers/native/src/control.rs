@@ -14,7 +14,7 @@ use millrace_operations::operations::readers::Isolation;
 use millrace_operations::operations::records::{self, FoundOffset, PartitionStatus, Position};
 use millrace_operations::operations::settings::{self, Subject};
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
-use millrace_operations::operations::{Caller, Intent, broker_settings};
+use millrace_operations::operations::{Caller, Intent, broker_settings, client_settings};
 use millrace_operations::queues::{append_dead_letters, append_letters};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
@@ -371,6 +371,10 @@ async fn observe(
     if path == "/settings" {
         let overrides = Box::pin(broker_settings::overrides_json(shard, caller));
         return overrides.await.map(Response::Text);
+    }
+    if let Some(request) = path.strip_prefix(client_settings::PATH) {
+        let response = client_settings::respond_json(shard, caller, request).await;
+        return response.map(Response::Text);
     }
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
     let page = ClusterQueries::new(shard).page(path, &may_describe).await;

@@ -3,14 +3,14 @@
 use clap::Args;
 use millrace_client::Client;
 
-use super::connect::failure;
 use super::exit::Failure;
 use super::output::Output;
+use super::reports;
 
 /// List the broker's Kafka and native connections, busiest first.
 ///
-/// Activity is sampled for one second. Each broker knows only its own connections; use --broker to
-/// query another one.
+/// Activity is sampled for one second. Each broker knows only its own connections; use --broker-id
+/// to query another one.
 #[derive(Debug, Args)]
 pub(super) struct Connections {
     /// Show only the connections of this shard.
@@ -19,6 +19,9 @@ pub(super) struct Connections {
     /// Maximum number of connections to show.
     #[arg(long, default_value_t = 1000)]
     limit: usize,
+    /// Query the broker with this ID, instead of the connected broker.
+    #[arg(long, value_name = "ID")]
+    broker_id: Option<u32>,
 }
 
 impl Connections {
@@ -38,12 +41,13 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<(), Failure> {
     let format = if output.is_json() { "json" } else { "text" };
-    let body = client.observe(connections.path(format)).await;
-    let mut text = body.map_err(|error| failure(&error))?;
-    if !text.ends_with('\n') {
-        text.push('\n');
-    }
-    output.bytes(text.as_bytes())
+    reports::print(
+        client,
+        connections.broker_id,
+        connections.path(format),
+        output,
+    )
+    .await
 }
 
 #[cfg(test)]
@@ -55,6 +59,7 @@ mod tests {
         let mut connections = Connections {
             shard: None,
             limit: 5,
+            broker_id: None,
         };
         assert_eq!(connections.path("json"), "/connections?format=json&limit=5");
         connections.shard = Some(1);

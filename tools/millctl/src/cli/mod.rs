@@ -6,6 +6,7 @@
 
 mod acl;
 mod certs;
+mod client_settings;
 mod clients;
 mod cluster;
 mod connect;
@@ -51,6 +52,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use millrace_client::Client;
 
+use client_settings::{quota, subscription};
 pub use connect::BrokerOptions;
 use exit::{Exit, Failure};
 use output::Output;
@@ -99,6 +101,12 @@ enum Command {
     /// Add, list, remove and explain access rules.
     #[command(subcommand, alias = "acls")]
     Acl(acl::AclCommand),
+    /// List, set and remove the quotas of users, client IDs and addresses.
+    #[command(subcommand, alias = "quotas")]
+    Quota(quota::QuotaCommand),
+    /// List, set and delete the subscriptions that make Kafka clients report their metrics.
+    #[command(subcommand, aliases = ["subscriptions", "client-metrics"])]
+    Subscription(subscription::SubscriptionCommand),
     /// Create the certificates that a cluster's brokers use to authenticate each other.
     ///
     /// The first run also creates a CA, which is reused for brokers added later.
@@ -264,6 +272,8 @@ async fn run_command(
         Command::Cluster(command) => cluster::run(client, broker, command, output).await,
         Command::User(command) => user::run(client, command, output).await,
         Command::Acl(command) => acl::run(client, command, output).await,
+        Command::Quota(command) => quota::run(client, command, output).await,
+        Command::Subscription(command) => subscription::run(client, command, output).await,
         Command::Produce(produce) => produce::run(client, produce, output).await,
         Command::Consume(consume) => consume::run(client, consume, output).await,
         Command::Offsets(offsets) => offsets::run(client, &offsets, output).await,
@@ -498,6 +508,11 @@ mod tests {
             "millctl acl remove alice read topic:t --all",
             "millctl acl explain alice read",
             "millctl topic list --password secret",
+            "millctl quota set producer_byte_rate=1",
+            "millctl quota set --client-id c",
+            "millctl quota remove --ip localhost",
+            "millctl subscription set s --match client=c",
+            "millctl subscription set s --match client_id=(",
             "millctl console-link orders",
             "millctl console-link record:orders",
             "millctl completions tcsh",

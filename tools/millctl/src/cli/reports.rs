@@ -1,17 +1,43 @@
-//! Collects a diagnostic page from all brokers concurrently.
+//! Reads a diagnostic page from one broker, or from all brokers concurrently.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_client::{Client, ClientError};
-use millrace_model::ErrorCode;
+use millrace_model::{BrokerId, ErrorCode};
 use millrace_wire::BrokerInfo;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::connect::{failure, is_permission_error};
+use super::connect::{failure, is_permission_error, listed_broker_failure};
 use super::exit::Failure;
+use super::output::Output;
+
+/// Prints a page of the given broker, or else of the connected one.
+pub(super) async fn print(
+    client: &Client,
+    broker_id: Option<u32>,
+    path: String,
+    output: &Output,
+) -> Result<(), Failure> {
+    let mut text = match broker_id.map(BrokerId) {
+        None => client.observe(path).await.map_err(|it| failure(&it))?,
+        Some(id) => {
+            let metadata = client.metadata(Some(&[])).await;
+            let brokers = metadata.map_err(|error| failure(&error))?.brokers;
+            if brokers.iter().all(|it| it.id != id) {
+                return Err(Failure::not_found(format!("there is no broker {id}")));
+            }
+            let page = client.observe_at(id, path).await;
+            page.map_err(|error| listed_broker_failure(id, &error))?
+        }
+    };
+    if !text.ends_with('\n') {
+        text.push('\n');
+    }
+    output.bytes(text.as_bytes())
+}
 
 /// Fails only if the user lacks permission. Other errors are part of the reports.
 pub(super) async fn collect<T: DeserializeOwned>(

@@ -1,6 +1,6 @@
 //! Client metrics (KIP-714): GetTelemetrySubscriptions and PushTelemetry.
 //!
-//! Operators create subscriptions with `kafka-client-metrics.sh`. The two APIs are offered only to
+//! Operators create subscriptions with `millctl subscription`. The two APIs are offered only to
 //! clients that connect while a subscription exists; without one, nothing is requested or stored.
 //! The metrics are served at `/clients`.
 //!
