@@ -33,7 +33,12 @@ impl Lockstep {
             Some(_) => (self.score.get() + 1).min(2 * LOCKSTEP_SCORE),
         };
         self.score.set(score);
-        score >= LOCKSTEP_SCORE
+        self.is_detected()
+    }
+
+    /// Returns whether the producer was in lockstep at its last request.
+    pub fn is_detected(&self) -> bool {
+        self.score.get() >= LOCKSTEP_SCORE
     }
 }
 

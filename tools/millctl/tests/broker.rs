@@ -7,6 +7,7 @@ mod support;
 mod broker {
     mod access;
     mod backup;
+    mod clients;
     mod commands;
     mod groups;
     mod growth;

@@ -67,6 +67,7 @@ keys of a token issuer | engine/base/security/src/token/keys.rs | MAX_KEYS
 wrong HTTP passwords | engine/servers/http/src/http/sessions.rs | FAILURES_PER_MINUTE
 seconds that the doctor | engine/reports/doctor/src/lib.rs | MAX_SECONDS
 partitions of a broker that the doctor | engine/shard/src/shard/sample.rs | MAX_PARTITIONS
+sources of each kind of event | engine/shard/src/metrics/attribution.rs | MAX_SOURCES
 size of `otlp.headers.file` | engine/servers/http/src/otlp/headers.rs | MAX_FILE_LEN
 size of a key or value to decode | engine/reports/schema/src/lib.rs | MAX_INPUT_LEN
 size of the decoded JSON | engine/reports/schema/src/output.rs | MAX_OUTPUT_LEN

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use millrace_latency::page::page;
 use millrace_latency::{
-    Counts, Coverage, CoveredBroker, Document, ShardDocument, StageCounts, VERSION,
+    Counts, Coverage, CoveredBroker, Document, ShardDocument, ShardTime, StageCounts, VERSION,
 };
 use millrace_model::TopicId;
 use millrace_net::TimeSlice;
 use millrace_shard::join;
 use millrace_shard::metrics::{
-    Counter, Gauge, MAX_WATCHED_TOPICS, MINUTE, Stage, TooManyWatched, WATCH_TIME,
+    Counter, Gauge, MAX_WATCHED_TOPICS, MINUTE, Stage, TooManyWatched, WATCH_TIME, process_time,
 };
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
@@ -303,7 +303,10 @@ fn with_counters(shard: &Shard, stages: Vec<StageCounts>) -> ShardDocument {
     let counters = Counter::ALL.iter();
     let counters = counters.map(|counter| (counter.name().to_owned(), metrics.counter(*counter)));
     let pauses: u64 = shard.pauses().iter().map(|it| it.count).sum();
-    let counters = counters.chain([("pauses".to_owned(), pauses)]);
+    let process = (shard.id().0 == 0).then(|| process_time().as_micros() as u64);
+    let counters = counters
+        .chain([("pauses".to_owned(), pauses)])
+        .chain(process.map(|it| (ShardTime::PROCESS_CPU.to_owned(), it)));
     let gauges = Gauge::ALL.iter();
     let gauges = gauges.map(|gauge| (gauge.name().to_owned(), metrics.gauge(*gauge)));
     ShardDocument {

@@ -17,7 +17,7 @@ use millrace_queues::{Activity, Context, MAX_RANGES, Settings, SharePartition, S
 use millrace_replication::Rejection;
 use millrace_runtime::Sleep;
 use millrace_shard::clock;
-use millrace_shard::metrics::Counter;
+use millrace_shard::metrics::{Counter, Event, SourceRef};
 use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::{Partition, Watcher};
 use millrace_shard::shard::Shard;
@@ -211,7 +211,11 @@ impl Queue {
         }
         let end = self.readable_end(shard, group);
         let next = self.apply(shard, group, |state, context| {
-            record_activity(shard, state.take_activity());
+            let source = SourceRef {
+                group: Some(&group.name),
+                ..SourceRef::topic(self.partition.id().topic)
+            };
+            record_activity(shard, source, state.take_activity());
             let since = group.full_since.get().unwrap_or(context.wall);
             group.full_since.set(state.is_full().then_some(since));
             if state.is_full() && !group.has_been_full.replace(true) {
@@ -448,7 +452,7 @@ impl Watcher for ReviewTimer {
     }
 }
 
-fn record_activity(shard: &Shard, activity: Activity) {
+fn record_activity(shard: &Shard, source: SourceRef<'_>, activity: Activity) {
     if activity == Activity::default() {
         return;
     }
@@ -459,4 +463,7 @@ fn record_activity(shard: &Shard, activity: Activity) {
     metrics.add(Counter::ShareLockTimeouts, activity.timed_out);
     metrics.add(Counter::ShareRecordsDead, activity.dead);
     metrics.add(Counter::ShareRecordsExpired, activity.expired);
+    if activity.timed_out > 0 {
+        metrics.attribute(Event::LockTimeout, "", source, activity.timed_out);
+    }
 }

@@ -8,11 +8,11 @@ import { again } from './router.js'
 
 const DEFAULT_SECONDS = 5
 
-function finding({ cause, title, evidence, advice }) {
+function finding({ cause, title, evidence, advice }, isObservation) {
   return h('section.finding', { key: cause },
-    h('h2', title),
+    h('h2', title, isObservation && h('small.tag', 'not a bottleneck at this load')),
     evidence.map(({ broker, text }) => h('p', h('b', `Broker ${broker}: `), h('bdi', `${text}.`))),
-    h('ul', { 'aria-label': 'What to try' }, advice.map(line => h('li', prose(line)))))
+    advice.length > 0 && h('ul', { 'aria-label': 'What to try' }, advice.map(line => h('li', prose(line)))))
 }
 
 export async function doctor(page) {
@@ -26,6 +26,7 @@ export async function doctor(page) {
     h('div.head', h('h1', 'Doctor'), h('button', { onclick: () => again() }, 'Observe again')),
     notice(findings.length + result.missing.length > 0 ? 'warn' : 'good', result.summary, scope),
     missing(result),
-    findings.map(finding),
+    findings.map(each => finding(each, false)),
+    result.observations?.map(each => finding(each, true)),
     command(`millctl doctor --seconds ${seconds}`))
 }

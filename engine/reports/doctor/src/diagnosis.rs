@@ -9,7 +9,7 @@ use crate::Cause;
 use crate::interval::Interval;
 
 /// Maximum characters of a line that contains text from a broker.
-const MAX_LINE: usize = 600;
+const MAX_LINE: usize = 1200;
 
 /// What limited a cluster during an observation.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -28,6 +28,8 @@ pub struct Diagnosis {
     pub consumed_bytes_per_second: f64,
     /// The bottlenecks, in the order of [`Cause`].
     pub findings: Vec<Finding>,
+    /// The patterns that are no bottleneck at this load, but will be at a higher one.
+    pub observations: Vec<Finding>,
 }
 
 /// A bottleneck on one or more brokers.
@@ -39,8 +41,8 @@ pub struct Finding {
     pub title: &'static str,
     /// One entry for each affected broker.
     pub evidence: Vec<Evidence>,
-    /// [`Cause::advice`].
-    pub advice: &'static [&'static str],
+    /// What to try. Settings and commands are enclosed in backticks.
+    pub advice: Vec<&'static str>,
 }
 
 /// The measurements that support a finding.
@@ -65,6 +67,7 @@ impl Diagnosis {
     pub(crate) fn new(
         cluster: &[Interval],
         findings: Vec<Finding>,
+        observations: Vec<Finding>,
         missing: Vec<MissingBroker>,
     ) -> Self {
         let (mut produced, mut consumed) = (0.0, 0.0);
@@ -97,6 +100,7 @@ impl Diagnosis {
             produced_bytes_per_second: produced,
             consumed_bytes_per_second: consumed,
             findings,
+            observations,
         }
     }
 }
@@ -127,12 +131,15 @@ impl fmt::Display for Diagnosis {
                 visible(reason, MAX_LINE)
             )?;
         }
-        for finding in &self.findings {
-            writeln!(f, "\n{}", finding.title)?;
+        let findings = self.findings.iter().map(|it| (it, ""));
+        let observations = self.observations.iter();
+        let observations = observations.map(|it| (it, " (not a bottleneck at this load)"));
+        for (finding, remark) in findings.chain(observations) {
+            writeln!(f, "\n{}{remark}", finding.title)?;
             for Evidence { broker, text } in &finding.evidence {
                 writeln!(f, "  Broker {broker}: {}.", visible(text, MAX_LINE))?;
             }
-            for advice in finding.advice {
+            for advice in &finding.advice {
                 writeln!(f, "  - {advice}")?;
             }
         }

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use millrace_latency::attribution::{ClientTraffic, Event, EventCount, Source};
 use millrace_latency::sample::{
-    BrokerSample, FollowerWait, HostCounters, PartitionSample, RemoteCounters, ShardCounters,
-    ShardSample,
+    BrokerSample, FollowerWait, GroupSample, HostCounters, PartitionSample, RemoteCounters, Setup,
+    ShardCounters, ShardSample,
 };
 use millrace_latency::storage::StorageDocument;
-use millrace_latency::{Breakdown, ConnectionEntry, HeldBackEntry, Stage};
+use millrace_latency::{Breakdown, ConnectionEntry, HeldBackEntry, SlowEntry, Stage};
 
 /// What a broker did between two samples.
 #[derive(Default)]
@@ -48,6 +49,15 @@ pub(crate) struct Interval {
     pub(crate) commits: BTreeMap<String, BTreeMap<PartitionKey, Range<u64>>>,
     /// The groups that had members in either sample.
     pub(crate) active_groups: BTreeSet<String>,
+    /// The groups in both samples, with their earlier and their later state.
+    pub(crate) groups: BTreeMap<String, [GroupSample; 2]>,
+    /// The events by kind and detail, and by source.
+    pub(crate) events: BTreeMap<(Event, String), BTreeMap<Source, u64>>,
+    pub(crate) clients: Vec<ClientTraffic>,
+    /// The slowest batches of the last minute, slowest first.
+    pub(crate) slow_batches: Vec<SlowEntry>,
+    pub(crate) incoming_topic: Option<String>,
+    pub(crate) setup: Option<Setup>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +71,9 @@ pub(crate) struct PartitionInterval {
     pub(crate) consumed_bytes: u64,
     /// The offsets that were written.
     pub(crate) offsets: Range<u64>,
+    pub(crate) topic_partitions: u32,
+    /// The topic's `compression.type`, unless it is `producer`.
+    pub(crate) codec: Option<String>,
 }
 
 pub(crate) struct ShardInterval {
@@ -97,6 +110,12 @@ impl Interval {
             writes: after.breakdown.since(&before.breakdown),
             leaderless: after.leaderless.clone(),
             incoming_replicas: after.incoming_replicas.max(before.incoming_replicas),
+            incoming_topic: after
+                .incoming_topic
+                .clone()
+                .or_else(|| before.incoming_topic.clone()),
+            slow_batches: after.slow_batches.clone(),
+            setup: after.setup,
             now_ms: after.now_ms,
             active_groups: &before.active_groups | &after.active_groups,
             host: after.host.since(before.host),
@@ -112,6 +131,11 @@ impl Interval {
     }
 
     fn add_clients(&mut self, before: &BrokerSample, after: &BrokerSample) {
+        for (name, now) in &after.groups {
+            if let Some(previous) = before.groups.get(name) {
+                self.groups.insert(name.clone(), [*previous, *now]);
+            }
+        }
         for now in &after.connections {
             if let Some(previous) = before.connections.iter().find(|it| it.peer == now.peer) {
                 let unsent_bytes = now.unsent_bytes.min(previous.unsent_bytes);
@@ -161,6 +185,8 @@ impl Interval {
                     produced_bytes: now.bytes.checked_sub(previous.bytes)?,
                     consumed_bytes: now.consumed.checked_sub(previous.consumed)?,
                     offsets: previous.end?..now.end?,
+                    topic_partitions: now.topic_partitions,
+                    codec: now.codec.clone(),
                 };
                 Some((
                     PartitionKey {
@@ -172,10 +198,51 @@ impl Interval {
             }));
     }
 
+    fn add_events(&mut self, before: &[EventCount], after: &[EventCount]) {
+        // Sources that differ only in a hidden name appear several times.
+        let totals = |events: &[EventCount]| {
+            let mut totals = BTreeMap::<_, u64>::new();
+            for it in events {
+                let key = ((it.event, it.detail.clone()), it.source.clone());
+                *totals.entry(key).or_default() += it.count;
+            }
+            totals
+        };
+        let earlier = totals(before);
+        for (key, count) in totals(after) {
+            // A lower count has restarted.
+            let increase = count.checked_sub(*earlier.get(&key).unwrap_or(&0));
+            if let increase @ 1.. = increase.unwrap_or(count) {
+                let (kind, source) = key;
+                *self
+                    .events
+                    .entry(kind)
+                    .or_default()
+                    .entry(source)
+                    .or_default() += increase;
+            }
+        }
+    }
+
+    /// Adds up the connections that have the same names.
+    fn add_traffic(&mut self, traffic: &ClientTraffic) {
+        let mut clients = self.clients.iter_mut();
+        let Some(known) = clients.find(|it| it.source == traffic.source) else {
+            return self.clients.push(traffic.clone());
+        };
+        known.bytes_in_per_second += traffic.bytes_in_per_second;
+        known.bytes_out_per_second += traffic.bytes_out_per_second;
+        known.batches_per_second += traffic.batches_per_second;
+        known.is_compressed &= traffic.is_compressed;
+        known.is_lockstep |= traffic.is_lockstep;
+    }
+
     fn add_shard(&mut self, before: &ShardSample, after: &ShardSample) {
         let counters = after.counters.since(before.counters);
         self.total.merge(counters);
         self.add_partitions(before, after);
+        self.add_events(&before.events, &after.events);
+        after.clients.iter().for_each(|it| self.add_traffic(it));
         self.full_partitions += after.full_partitions;
         add_increase(
             &mut self.paused_us,

@@ -27,6 +27,28 @@ pub type Samples = BTreeMap<u32, Result<BrokerSample, String>>;
 /// Returns what limited the cluster between two rounds of samples.
 #[must_use]
 pub fn diagnose(before: &Samples, after: &Samples) -> Diagnosis {
+    diagnose_with_ids(before, after, &BTreeMap::new())
+}
+
+/// Returns the producers whose transactional IDs a diagnosis would name. Only their coordinators
+/// know these, and they need a permission of their own.
+#[must_use]
+pub fn blocking_producers(after: &Samples) -> Vec<i64> {
+    let samples = after.values().flatten();
+    let open = samples.flat_map(|sample| {
+        let transactions = sample.transactions.iter();
+        transactions.filter(|it| rules::is_long_transaction(it, sample.now_ms))
+    });
+    open.map(|it| it.producer_id).collect()
+}
+
+/// Like [`diagnose`], with the transactional IDs of [`blocking_producers`].
+#[must_use]
+pub fn diagnose_with_ids(
+    before: &Samples,
+    after: &Samples,
+    transactional_ids: &BTreeMap<i64, String>,
+) -> Diagnosis {
     let (mut intervals, mut missing) = (Vec::new(), Vec::new());
     let brokers: BTreeSet<u32> = before.keys().chain(after.keys()).copied().collect();
     for broker in brokers {
@@ -44,5 +66,8 @@ pub fn diagnose(before: &Samples, after: &Samples) -> Diagnosis {
             }),
         }
     }
-    Diagnosis::new(&intervals, rules::apply(&intervals), missing)
+    let findings = rules::apply(&intervals, transactional_ids);
+    let mut observations = rules::observe(&intervals, missing.is_empty());
+    observations.retain(|observation| findings.iter().all(|it| it.cause != observation.cause));
+    Diagnosis::new(&intervals, findings, observations, missing)
 }

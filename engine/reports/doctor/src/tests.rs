@@ -1,10 +1,11 @@
 //! Tests the rules on three brokers with 64 shards each, observed for one second.
 
+use millrace_latency::attribution::{ClientTraffic, Event, EventCount, Source};
 use millrace_latency::sample::{
-    CommitSample, FollowerWait, PartitionSample, ShardCounters, ShardSample,
+    CommitSample, FollowerWait, GroupSample, PartitionSample, Setup, ShardCounters, ShardSample,
 };
 use millrace_latency::storage::{DirectoryEntry, StoreEntry};
-use millrace_latency::{BreakdownRecorder, Stage, StageNanos};
+use millrace_latency::{BreakdownRecorder, HeldBackEntry, Stage, StageNanos};
 
 use super::Cause::*;
 use super::*;
@@ -39,6 +40,7 @@ fn healthy(seconds: u64) -> BrokerSample {
             bytes: count,
             consumed: count,
             end: Some(count),
+            ..PartitionSample::default()
         }],
         ..ShardSample::default()
     };
@@ -372,4 +374,156 @@ fn wasted_work_and_failures_are_reported() {
     check_all_shards(&[ReadAmplification, ColdReaders], |it| {
         (it.device_read_bytes, it.bytes_out, it.cache_misses) = (1 << 20, 1 << 16, 5)
     });
+}
+
+fn client(id: &str) -> Source {
+    Source {
+        client_id: Some(id.to_owned()),
+        address: Some("10.0.0.7".to_owned()),
+        ..Source::default()
+    }
+}
+
+fn events(event: Event, source: Source, count: u64) -> EventCount {
+    EventCount {
+        event,
+        detail: String::new(),
+        source,
+        count,
+    }
+}
+
+/// Diagnoses one broker whose samples `change` fills in. It gets 0 for the first, and then 1.
+fn diagnose_one(change: impl Fn(&mut BrokerSample, u32)) -> Diagnosis {
+    let [before, after] = [0, 1].map(|at| {
+        let mut sample = healthy(100 + u64::from(at));
+        sample.shards.truncate(1);
+        change(&mut sample, at);
+        Samples::from([(1, Ok(sample))])
+    });
+    let ids = blocking_producers(&after).into_iter();
+    diagnose_with_ids(
+        &before,
+        &after,
+        &ids.map(|it| (it, format!("txn-{it}"))).collect(),
+    )
+}
+
+#[track_caller]
+fn assert_mentions(diagnosis: &Diagnosis, text: &str) {
+    assert!(diagnosis.to_string().contains(text), "{diagnosis}");
+}
+
+#[test]
+fn only_the_sources_of_new_events_are_named() {
+    let churn = |ids: fn(u32) -> String| {
+        diagnose_one(|sample, at| {
+            let shard = &mut sample.shards[0];
+            shard.counters.connections = 50 * u64::from(at);
+            shard.events = vec![events(Event::Connection, client("earlier"), 9_000)];
+            let recent = (0..50 * at).map(|it| events(Event::Connection, client(&ids(it)), 1));
+            shard.events.extend(recent);
+        })
+    };
+    let mainly = r#"50 connections/s (mainly client "cron" at 10.0.0.7)"#;
+    assert_mentions(&churn(|_| "cron".to_owned()), mainly);
+    let such_as = r#"(many sources, such as client "producer-0" at 10.0.0.7)"#;
+    assert_mentions(&churn(|it| format!("producer-{it}")), such_as);
+}
+
+#[test]
+fn a_rebalance_loop_is_named_and_a_growing_group_is_not() {
+    let rebalanced = |new_members| {
+        diagnose_one(|sample, at| {
+            let group = GroupSample {
+                epoch: 30 + 6 * at,
+                members: 1 + new_members * at,
+            };
+            sample.groups.insert("billing".to_owned(), group);
+            let source = Source {
+                group: Some("billing".to_owned()),
+                ..client("flapping")
+            };
+            sample.shards[0].events = vec![events(Event::Join, source, 3 * u64::from(at))];
+        })
+    };
+    let text = r#"group "billing" rebalanced 6 times (mainly client "flapping" at 10.0.0.7)"#;
+    assert_mentions(&rebalanced(0), text);
+    assert_eq!(rebalanced(6).findings, []);
+}
+
+#[test]
+fn an_open_transaction_is_named_by_its_transactional_id() {
+    let diagnosis = diagnose_one(|sample, _| {
+        sample.now_ms = 60_000;
+        sample.transactions = vec![HeldBackEntry {
+            producer_id: 7,
+            ..HeldBackEntry::default()
+        }];
+    });
+    assert_mentions(&diagnosis, r#"transactional ID "txn-7" (producer 7)"#);
+}
+
+#[test]
+fn tiny_batches_and_hot_keys_are_observations_below_saturation() {
+    let observed = |topic_partitions| {
+        diagnose_one(|sample, at| {
+            let shard = &mut sample.shards[0];
+            shard.partitions[0].bytes = 1_000_000 * u64::from(at);
+            shard.partitions[0].topic_partitions = topic_partitions;
+            shard.partitions[0].consumed = 0;
+            let connection = ClientTraffic {
+                source: client("sensor"),
+                bytes_in_per_second: 5e5,
+                batches_per_second: 1e3,
+                ..ClientTraffic::default()
+            };
+            shard.clients = vec![connection; 2];
+        })
+    };
+    let causes = |it: &Diagnosis| Vec::from_iter(it.observations.iter().map(|it| it.cause));
+    let skewed = observed(8);
+    assert_eq!(skewed.findings, []);
+    assert_eq!(causes(&skewed), [TinyBatches, HotPartition]);
+    assert_mentions(
+        &skewed,
+        r#""sensor" at 10.0.0.7 sent 2000 batches/s of 500 B"#,
+    );
+    assert_mentions(&skewed, "orders-7 received 1.0 MB/s, 100% of");
+    assert_eq!(causes(&observed(1)), [TinyBatches]);
+}
+
+#[test]
+fn advice_that_is_already_followed_is_omitted() {
+    let advice = |is_pinned| {
+        let diagnosis = diagnose_one(|sample, at| {
+            sample.shards[0].counters.run_queue_us = 400_000 * u64::from(at);
+            sample.setup = Some(Setup {
+                is_pinned,
+                ..Setup::default()
+            });
+        });
+        diagnosis.findings[0].advice.concat()
+    };
+    assert_eq!(
+        advice(false),
+        "Move other processes off the broker's cores."
+    );
+    assert!(advice(true).contains("shard.pinned=false"));
+}
+
+#[test]
+fn hidden_names_are_not_reported() {
+    let diagnosis = diagnose_one(|sample, at| {
+        let source = Source {
+            group: Some("secret".to_owned()),
+            topic: Some("secret".to_owned()),
+            ..Source::default()
+        };
+        sample.shards[0].counters.lock_timeouts = 50 * u64::from(at);
+        sample.shards[0].events = vec![events(Event::LockTimeout, source, 50 * u64::from(at))];
+        sample.redact(&|_| false, &|_| false);
+    });
+    let text = &diagnosis.findings[0].evidence[0].text;
+    assert_eq!(text, "the locks of 50 records of share groups expired");
 }

@@ -26,6 +26,7 @@
 //!
 //! The crate is pure: it has no clock, socket or executor.
 
+pub mod attribution;
 pub mod balance;
 mod breakdown;
 pub mod chart;

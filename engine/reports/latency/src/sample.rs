@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::attribution::{ClientTraffic, EventCount};
 use crate::storage::{StorageDocument, StoreEntry};
-use crate::{Breakdown, ConnectionEntry, HeldBackEntry};
+use crate::{Breakdown, ConnectionEntry, HeldBackEntry, SlowEntry};
 
 /// The diagnostic page that returns a [`BrokerSample`] as JSON.
 pub const PATH: &str = "/sample";
@@ -48,6 +49,58 @@ pub struct BrokerSample {
     pub leaderless: BTreeMap<u32, u64>,
     /// The replicas that are being moved to the broker.
     pub incoming_replicas: u64,
+    /// The topic of one of those replicas.
+    pub incoming_topic: Option<String>,
+    /// The groups that the broker coordinates, by name. Those with the lowest epochs may be missing.
+    pub groups: BTreeMap<String, GroupSample>,
+    /// The slowest batches of the last minute.
+    pub slow_batches: Vec<SlowEntry>,
+    /// The state that advice depends on. Earlier releases do not report it.
+    pub setup: Option<Setup>,
+}
+
+impl BrokerSample {
+    /// Removes the names of hidden topics and groups from all fields except the partitions and the
+    /// commits, which can be long.
+    pub fn redact(
+        &mut self,
+        is_topic_visible: &dyn Fn(&str) -> bool,
+        is_group_visible: &dyn Fn(&str) -> bool,
+    ) {
+        self.transactions.retain(|it| is_topic_visible(&it.topic));
+        self.slow_batches.retain(|it| is_topic_visible(&it.topic));
+        self.incoming_topic.take_if(|it| !is_topic_visible(it));
+        self.groups.retain(|name, _| is_group_visible(name));
+        for shard in &mut self.shards {
+            let events = shard.events.iter_mut().map(|it| &mut it.source);
+            for source in events.chain(shard.clients.iter_mut().map(|it| &mut it.source)) {
+                source.topic.take_if(|it| !is_topic_visible(it));
+                source.group.take_if(|it| !is_group_visible(it));
+            }
+        }
+    }
+}
+
+/// The settings and the placement of a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Setup {
+    /// `shard.pinned`.
+    pub is_pinned: bool,
+    /// Whether `journal` is `off`.
+    pub is_journal_off: bool,
+    /// The partitions that it leads although it is not their preferred leader.
+    pub non_preferred_leaders: u64,
+}
+
+/// The membership of a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupSample {
+    /// The generation or group epoch.
+    pub epoch: u32,
+    /// The number of members.
+    pub members: u32,
 }
 
 /// A group's committed offset in a partition.
@@ -86,6 +139,10 @@ pub struct ShardSample {
     pub errors: BTreeMap<String, u64>,
     /// The partitions that reject writes because the disk is full.
     pub full_partitions: u64,
+    /// The most recent sources of each kind of event.
+    pub events: Vec<EventCount>,
+    /// The busiest clients.
+    pub clients: Vec<ClientTraffic>,
 }
 
 /// The traffic of a partition since it was opened.
@@ -102,6 +159,11 @@ pub struct PartitionSample {
     pub consumed: u64,
     /// The high watermark. Earlier releases do not report it.
     pub end: Option<u64>,
+    /// The number of partitions of the topic. Earlier releases do not report it.
+    pub topic_partitions: u32,
+    /// The topic's `compression.type`, unless it is `producer`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub codec: Option<String>,
 }
 
 macro_rules! counters {
@@ -203,6 +265,8 @@ counters! {
         memory_stall_us,
         /// Microseconds for which a CPU quota throttled the broker, summed over the CPUs.
         throttled_us,
+        /// CPU time of all threads of the broker, in microseconds.
+        process_cpu_us,
         /// TCP segments sent.
         tcp_sent,
         /// TCP segments retransmitted.

@@ -16,6 +16,9 @@ pub struct ShardTime {
 }
 
 impl ShardTime {
+    /// The counter of shard 0 that has the CPU time of all threads of its broker.
+    pub const PROCESS_CPU: &'static str = "process_cpu_microseconds";
+
     /// Divides `seconds` of thread time, given the increase of the counters in that time.
     #[must_use]
     pub fn new(shard: &ShardDocument, seconds: f64) -> Self {

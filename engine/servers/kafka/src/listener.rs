@@ -223,7 +223,7 @@ fn admit(shard: &Rc<Shard>, listener: &ServedListener, socket: TcpConnection) {
     let permit = match connections.permit(listener, requested_limit, buffers) {
         Ok(permit) => permit,
         Err(limit) => {
-            shard.refuse_connection(limit);
+            shard.refuse_connection(limit, socket.peer().ip());
             millrace_log::debug!(listener = listener.name(), peer = %socket.peer(), ?limit, "closed a Kafka connection that exceeds the connection limit");
             return;
         }
@@ -232,7 +232,7 @@ fn admit(shard: &Rc<Shard>, listener: &ServedListener, socket: TcpConnection) {
     if let Some(account) = account {
         let throttle_time = account.throttle_time();
         if !throttle_time.is_zero() {
-            shard.refuse_connection(ConnectionLimit::CreationRate);
+            shard.refuse_connection(ConnectionLimit::CreationRate, socket.peer().ip());
             millrace_log::debug!(peer = %socket.peer(), "closed a Kafka connection that exceeds connection_creation_rate");
             shard.spawn(async move {
                 // Delay the close, or the client would reconnect immediately.

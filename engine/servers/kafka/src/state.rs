@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use millrace_config::config::Config;
 use millrace_latency::ClientEntry;
+use millrace_latency::attribution::ClientTraffic;
 use millrace_replication::cluster::Changed;
 use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
 use millrace_shard::refused_sequences::RejectedSequences;
@@ -15,7 +16,7 @@ use millrace_shard::shard::exchange::Exchange;
 use millrace_shard::shard::services::{ListedConnection, Service, ServiceFuture};
 
 use super::appends::Appends;
-use super::connection::{ProduceBuffers, list_connections};
+use super::connection::{ProduceBuffers, RequestSampler, client_traffic, list_connections};
 use super::fetch::Sessions;
 use super::issuer::Issuer;
 use super::large::Listings;
@@ -52,6 +53,7 @@ pub struct KafkaShard {
     /// The last large frame. Once its batches are copied, this is the only reference.
     last_frame: Cell<Bytes>,
     produce_buffers: ProduceBuffers,
+    request_sampler: RequestSampler,
 }
 
 impl KafkaShard {
@@ -82,6 +84,7 @@ impl KafkaShard {
             unresolved: RejectedSequences::default(),
             last_frame: Cell::default(),
             produce_buffers: ProduceBuffers::default(),
+            request_sampler: RequestSampler::default(),
         }
     }
 }
@@ -128,6 +131,10 @@ impl Service for KafkaShard {
         shard: &'a Rc<Shard>,
     ) -> ServiceFuture<'a, Vec<ListedConnection>> {
         Box::pin(list_connections(shard))
+    }
+
+    fn client_traffic<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, Vec<ClientTraffic>> {
+        Box::pin(client_traffic(shard))
     }
 
     fn pushed_client_metrics(&self) -> Vec<ClientEntry> {
@@ -180,6 +187,10 @@ impl KafkaShard {
 
     pub(super) fn produce_buffers(&self) -> &ProduceBuffers {
         &self.produce_buffers
+    }
+
+    pub(super) fn request_sampler(&self) -> &RequestSampler {
+        &self.request_sampler
     }
 
     pub(super) fn forwarder(&self) -> &Rc<Forwarder> {

@@ -10,12 +10,14 @@ use std::rc::{Rc, Weak};
 use std::time::Instant;
 
 use millrace_latency::ConnectionEntry;
+use millrace_latency::attribution::ClientTraffic;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_net::TimeSlice;
 use millrace_net::transport::Connection;
 use millrace_replication::cluster::Changed;
 use millrace_shard::clock;
-use millrace_shard::metrics::{Counter, ShardMetrics};
+use millrace_shard::metrics::attribution::TrafficMeter;
+use millrace_shard::metrics::{Counter, Event, ShardMetrics, SourceRef};
 use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{ListedConnection, Service, ServiceFuture};
@@ -56,6 +58,8 @@ pub(super) struct NativeConnection {
     activity: Cell<(u64, Instant)>,
     /// The sent and lost packets that the metrics already include.
     counted_packets: Cell<(u64, u64)>,
+    is_attributed: Cell<bool>,
+    meter: RefCell<TrafficMeter>,
 }
 
 impl Service for NativeConnections {
@@ -107,6 +111,16 @@ impl Service for NativeConnections {
     ) -> ServiceFuture<'a, Vec<ListedConnection>> {
         Box::pin(self.describe(shard))
     }
+
+    fn client_traffic<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, Vec<ClientTraffic>> {
+        Box::pin(async move {
+            let traffic = |it: Weak<NativeConnection>| it.upgrade()?.traffic(shard);
+            shard
+                .pace()
+                .filter_map(self.live_connections(), traffic)
+                .await
+        })
+    }
 }
 
 impl NativeConnections {
@@ -131,6 +145,8 @@ impl NativeConnections {
             member: RefCell::default(),
             activity: Cell::new((0, now)),
             counted_packets: Cell::default(),
+            is_attributed: Cell::new(false),
+            meter: RefCell::new(TrafficMeter::new(now)),
         });
         let mut connections = self.connections.borrow_mut();
         if connections.len() == connections.capacity() {
@@ -258,6 +274,32 @@ impl NativeConnection {
             // A negative epoch means that the member is leaving.
             *member = Some((truncate(client_id), (*epoch >= 0).then(|| truncate(group))));
         }
+    }
+
+    /// Attributes the connection to its client at the first control request, which has the client
+    /// id if there is one.
+    pub(super) fn attribute_once(&self, metrics: &ShardMetrics) {
+        if !self.is_attributed.replace(true) {
+            let client_id = self.client_id();
+            let source = SourceRef::client(client_id.as_deref(), self.address());
+            metrics.attribute(Event::Connection, "", source, 1);
+        }
+    }
+
+    fn traffic(&self, shard: &Shard) -> Option<ClientTraffic> {
+        if self.broker.is_some() {
+            return None;
+        }
+        let (stats, now) = (self.connection.stats(), millrace_runtime::now());
+        let (received, sent) = (stats.udp_rx.bytes, stats.udp_tx.bytes);
+        let traffic = self.meter.borrow_mut().read(now, received, sent)?;
+        let (client_id, member) = (self.client_id(), self.member.borrow());
+        let source = SourceRef {
+            group: member.as_ref().and_then(|(_, group)| group.as_deref()),
+            ..SourceRef::client(client_id.as_deref(), self.address())
+        };
+        let source = source.to_source(|id| shard.metadata().name(id));
+        Some(ClientTraffic { source, ..traffic })
     }
 
     /// Records whether data has passed since the last sample. Keep-alives do not count.

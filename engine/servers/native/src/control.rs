@@ -48,6 +48,7 @@ pub(super) async fn serve(
     place: Option<Place>,
     send: SendStream,
 ) {
+    connection.attribute_once(shard.metrics());
     let response = match caller.broker().and_then(|_| legacy::decode(&request)) {
         Some(request) => super::peers::respond(&shard, &caller, request).await,
         None => handle_request(&shard, &caller, connection, request).await,

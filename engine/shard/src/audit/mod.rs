@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use millrace_runtime::collections::HashMap;
 
 use crate::clock;
-use crate::metrics::ShardMetrics;
+use crate::metrics::{self, ShardMetrics, SourceRef, attribution};
 use event::{Event, Kind, decision};
 
 pub use event::{Origin, truncate};
@@ -109,6 +109,11 @@ impl Audit {
         if let Some(times) = self.count_rejection(format!("{address} {user}")) {
             millrace_log::info!(?user, %address, %reason, times, "login refused");
         }
+        // The user name is left out, because a mistyped one can be a password.
+        let detail = attribution::failed_logins(attempt.mechanism);
+        let source = SourceRef::client(None, address);
+        self.metrics
+            .attribute(metrics::Event::Rejection, &detail, source, 1);
         self.record_attempt(attempt, Some(reason));
     }
 
@@ -144,6 +149,22 @@ impl Audit {
         rule: impl FnOnce() -> String,
     ) {
         self.metrics.denied_operation(denied.resource);
+        let name_of = |kind| {
+            denied
+                .resource
+                .eq_ignore_ascii_case(kind)
+                .then_some(denied.name)
+        };
+        let source = SourceRef {
+            client_id: origin.client_id.as_deref(),
+            address: origin.address,
+            group: name_of("group"),
+            topic: name_of("topic"),
+            topic_id: None,
+        };
+        let detail = attribution::denied_operations(denied.resource);
+        self.metrics
+            .attribute(metrics::Event::Rejection, &detail, source, 1);
         let cause = truncate(reason);
         let from = origin.address;
         if let Some(times) = self.count_rejection(format!("{from:?} {cause}")) {

@@ -12,6 +12,7 @@
 //! shards and runs without loss. `stages` stores them, also by recent window and by topic, and
 //! `slow` stores the slowest individual batches.
 
+pub mod attribution;
 mod broker;
 mod exposition;
 mod groups;
@@ -28,15 +29,19 @@ mod transactions;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_latency::Counts;
+pub use millrace_latency::attribution::Event;
 pub use millrace_latency::history::Traffic;
 use millrace_model::{ErrorCode, ShardId, TopicId};
 use millrace_net::pauses::PauseTotals;
 
+use attribution::Attribution;
+pub use attribution::SourceRef;
 pub use broker::{
     BrokerReport, BrokersInState, CertificateValidity, ClusterReport, FileSystemReport, MemberLag,
     MetadataReport,
@@ -52,7 +57,7 @@ pub use stages::{
     LatencySnapshot, MAX_WATCHED_TOPICS, MINUTE, StageRecorder, TooManyWatched, WATCH_TIME,
 };
 pub use table::{Counter, Gauge, Unit};
-pub use thread::{SchedulerStats, ThreadTimes, thread_time};
+pub use thread::{SchedulerStats, ThreadTimes, process_time, thread_time};
 use topics::TopicTotals;
 pub use transactions::{BlockedPartition, TransactionsReport};
 
@@ -82,6 +87,7 @@ struct Inner {
     stages: StageRecorder,
     topics: TopicTotals,
     slow: SlowBatches,
+    attribution: Attribution,
 }
 
 impl ShardMetrics {
@@ -98,6 +104,7 @@ impl ShardMetrics {
             stages: StageRecorder::new(),
             topics: TopicTotals::default(),
             slow: SlowBatches::default(),
+            attribution: Attribution::default(),
         };
         Self {
             inner: Rc::new(inner),
@@ -152,6 +159,23 @@ impl ShardMetrics {
         debug_assert!(
             rejections.len() <= MAX_REJECTION_CODES,
             "a code is listed once"
+        );
+    }
+
+    /// Records the source of `count` events.
+    pub fn attribute(&self, event: Event, detail: &str, source: SourceRef<'_>, count: u64) {
+        self.inner.attribution.add(event, detail, source, count);
+    }
+
+    /// Counts a Kafka connection that was refused.
+    pub fn count_refused_connection(&self, address: IpAddr) {
+        self.count(Counter::KafkaConnectionsRefused);
+        let source = SourceRef::client(None, address);
+        self.attribute(
+            Event::Rejection,
+            attribution::REFUSED_CONNECTIONS,
+            source,
+            1,
         );
     }
 
@@ -237,22 +261,24 @@ impl ShardMetrics {
     pub(crate) fn errors(&self) -> BTreeMap<String, u64> {
         let connections = self.counter(Counter::ConnectionsRefused)
             + self.counter(Counter::KafkaConnectionsRefused);
-        let mut errors = BTreeMap::from([(
-            "connections refused at a limit or for invalid input".to_owned(),
-            connections,
-        )]);
+        let mut errors =
+            BTreeMap::from([(attribution::REFUSED_CONNECTIONS.to_owned(), connections)]);
         for (code, count) in self.inner.rejections.borrow().iter() {
-            errors.insert(format!("batches rejected with {code}"), *count);
+            errors.insert(attribution::rejected_batches(*code), *count);
         }
         for ((mechanism, is_success), count) in self.inner.logins.borrow().iter() {
             if !is_success {
-                errors.insert(format!("failed {mechanism} logins"), *count);
+                errors.insert(attribution::failed_logins(mechanism), *count);
             }
         }
         for (resource, count) in self.inner.denied_operations.borrow().iter() {
-            errors.insert(format!("denied {resource} operations"), *count);
+            errors.insert(attribution::denied_operations(resource), *count);
         }
         errors
+    }
+
+    pub(crate) fn attribution(&self) -> &Attribution {
+        &self.inner.attribution
     }
 
     pub(crate) fn topics(&self) -> &TopicTotals {

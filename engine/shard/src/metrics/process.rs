@@ -11,7 +11,7 @@ use millrace_net::TimeSlice;
 
 use super::Unit;
 use super::exposition::{Kind, Page};
-use super::thread::clock;
+use super::thread::{clock, process_time};
 
 /// A snapshot of the process. Values that the system does not report are omitted.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -44,7 +44,7 @@ impl ProcessReport {
     #[boxed]
     pub async fn gather() -> Self {
         Self {
-            cpu_time: clock(libc::CLOCK_PROCESS_CPUTIME_ID),
+            cpu_time: process_time(),
             open_files: open_files().await,
             open_files_limit: millrace_config::checks::open_files_limit(),
             usage: usage(),

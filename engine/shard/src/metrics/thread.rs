@@ -50,6 +50,12 @@ pub fn thread_time() -> Duration {
     clock(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
+/// Returns the CPU time of all threads of the process, or zero if it is unavailable.
+#[must_use]
+pub fn process_time() -> Duration {
+    clock(libc::CLOCK_PROCESS_CPUTIME_ID)
+}
+
 /// Reads a system clock. Returns zero if the clock is unavailable.
 pub(super) fn clock(id: libc::clockid_t) -> Duration {
     let mut time = libc::timespec {

@@ -4,11 +4,12 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use millrace_latency::attribution::DUPLICATES;
 use millrace_model::{ErrorCode, Offset, TopicId};
 use millrace_storage::Appended;
 
 use super::nanos;
-use crate::metrics::{Counter, ShardMetrics, Stage, Traffic};
+use crate::metrics::{Counter, Event, ShardMetrics, SourceRef, Stage, Traffic, attribution};
 use crate::pages::{Run, records_in};
 use crate::trace::Trace;
 
@@ -55,6 +56,7 @@ impl PartitionStats {
         let records = appended.next_offset.0 - appended.base_offset.0;
         if appended.duplicate {
             self.metrics.count(Counter::Duplicates);
+            self.attribute_error(DUPLICATES);
         } else {
             self.metrics.count(Counter::BatchesIn);
             self.metrics.add(Counter::RecordsIn, records);
@@ -109,6 +111,13 @@ impl PartitionStats {
     /// Counts a rejected batch.
     pub(super) fn count_rejected(&self, code: ErrorCode) {
         self.metrics.count_rejected_append(code);
+        self.attribute_error(&attribution::rejected_batches(code));
+    }
+
+    fn attribute_error(&self, reason: &str) {
+        let source = SourceRef::topic(self.topic);
+        self.metrics
+            .attribute(Event::PartitionError, reason, source, 1);
     }
 
     pub(super) fn count(&self, counter: Counter) {

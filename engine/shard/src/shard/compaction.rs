@@ -24,7 +24,7 @@ use millrace_net::task_watch::{Work, named};
 use super::Shard;
 use super::partitions::Partitions;
 use crate::budget::MemoryBudget;
-use crate::metrics::Counter;
+use crate::metrics::{Counter, Event, SourceRef};
 use crate::notice::Notify;
 use crate::partition::{Directory, Partition};
 use crate::{clock, tasks};
@@ -173,6 +173,8 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> PassOut
     }
     metrics.count(Counter::Compactions);
     metrics.add(Counter::CompactedBytes, summary.bytes_before);
+    let source = SourceRef::topic(partition.id().topic);
+    metrics.attribute(Event::Compaction, "", source, summary.bytes_before);
     metrics.add(Counter::RecordsCompactedAway, summary.records_removed);
     let freed = summary.bytes_before.saturating_sub(summary.bytes_after);
     metrics.add(Counter::CompactionFreedBytes, freed);

@@ -2,7 +2,7 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use millrace_net::ShardEndpoint;
@@ -37,8 +37,8 @@ pub enum ConnectionLimit {
 
 impl Shard {
     /// Records that a Kafka connection was refused.
-    pub fn refuse_connection(&self, limit: ConnectionLimit) {
-        self.metrics.count(Counter::KafkaConnectionsRefused);
+    pub fn refuse_connection(&self, limit: ConnectionLimit, address: IpAddr) {
+        self.metrics.count_refused_connection(address);
         let mut refusals = self.endpoints.refusals.borrow_mut();
         refusals.insert(limit, millrace_runtime::now());
     }

@@ -3,19 +3,25 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use millrace_latency::attribution::ClientTraffic;
 use millrace_latency::sample::{PartitionSample, ShardCounters, ShardSample};
 use millrace_macros::boxed;
-use millrace_model::Companion;
+use millrace_model::{Companion, CompressionType, sort};
 use millrace_net::pauses::PauseCause;
 
-use super::Shard;
+use super::pace::offload;
 use super::snapshot::gather_runtime_stats;
+use super::{Shard, partition_count};
+use crate::metrics::attribution::MAX_SOURCES;
 use crate::metrics::{Counter, Stage};
 use crate::partition::problems::ProblemKind;
 
 /// Maximum partitions in a broker's sample, which then fits a native response even with the longest
 /// topic names.
 const MAX_PARTITIONS: usize = 8192;
+
+/// Each shard reports this many sources of each kind, however many shards there are.
+const MIN_SOURCES: usize = 4;
 
 impl Shard {
     /// Returns the shard's counters and the state of the partitions that it leads.
@@ -49,8 +55,26 @@ impl Shard {
                 .unwrap_or_default(),
             ..ShardSample::default()
         };
+        let limit = (MAX_SOURCES / usize::from(self.shards().get())).max(MIN_SOURCES);
+        let attribution = self.metrics.attribution();
+        sample.events = attribution.events(limit, |id| self.metadata.name(id));
+        sample.clients = self.sample_clients(limit).await;
         self.sample_partitions(&mut sample).await;
         sample
+    }
+
+    async fn sample_clients(&self, limit: usize) -> Vec<ClientTraffic> {
+        let (attribution, now) = (self.metrics.attribution(), millrace_runtime::now());
+        if let Some(clients) = attribution.recent_traffic(now) {
+            return clients;
+        }
+        let mut clients = Vec::new();
+        for service in self.services.iter() {
+            clients.extend(service.client_traffic(self).await);
+        }
+        let clients = offload(clients.len(), move || busiest(clients, limit)).await;
+        attribution.keep_traffic(now, &clients);
+        clients
     }
 
     fn counters(&self) -> ShardCounters {
@@ -127,22 +151,50 @@ impl Shard {
                 partition.consumed_bytes()
             };
             let end = partition.readable_end().0;
+            let compression = partition.log().settings().compression_type;
             recent.push((
                 Reverse(partition.readable_since()),
                 log,
                 [bytes, consumed, end],
+                (compression != CompressionType::Producer).then(|| compression.name()),
             ));
             if recent.len() > limit {
                 recent.pop();
             }
         }
-        let samples = pace.map(recent, |(_, log, [bytes, consumed, end])| PartitionSample {
-            topic: self.metadata.name(log.topic).to_string(),
-            partition: log.partition.0,
-            bytes,
-            consumed,
-            end: Some(end),
+        let samples = pace.map(recent, |(_, log, [bytes, consumed, end], codec)| {
+            PartitionSample {
+                topic: self.metadata.name(log.topic).to_string(),
+                partition: log.partition.0,
+                bytes,
+                consumed,
+                end: Some(end),
+                topic_partitions: self
+                    .metadata
+                    .cluster()
+                    .topic(log.topic)
+                    .map_or(0, partition_count),
+                codec: codec.map(str::to_owned),
+            }
         });
         sample.partitions = samples.await;
     }
+}
+
+/// Keeps the clients that lead any ranking that the doctor uses, with `limit` places in all but at
+/// least one in each.
+fn busiest(mut clients: Vec<ClientTraffic>, limit: usize) -> Vec<ClientTraffic> {
+    let rankings: [fn(&ClientTraffic) -> f64; 4] = [
+        |it| it.bytes_in_per_second,
+        |it| it.bytes_out_per_second,
+        |it| it.batches_per_second,
+        |it| it.batches_per_second * f64::from(it.is_lockstep),
+    ];
+    let mut kept = Vec::new();
+    for rate in rankings {
+        sort::by(&mut clients, |a, b| rate(b).total_cmp(&rate(a)));
+        let active = clients.partition_point(|it| rate(it) > 0.0);
+        kept.extend(clients.drain(..active.min(limit.div_ceil(rankings.len()))));
+    }
+    kept
 }

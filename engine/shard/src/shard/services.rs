@@ -8,6 +8,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
+use millrace_latency::attribution::ClientTraffic;
 use millrace_latency::{ClientEntry, ConnectionEntry};
 use millrace_model::{LeaderEpoch, LogId, Timestamp};
 use millrace_replication::cluster::Changed;
@@ -93,6 +94,12 @@ pub trait Service: Any {
         &'a self,
         shard: &'a Rc<Shard>,
     ) -> ServiceFuture<'a, Vec<ListedConnection>> {
+        let _ = shard;
+        Box::pin(async { Vec::new() })
+    }
+
+    /// Returns the traffic of the service's clients since the previous call.
+    fn client_traffic<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, Vec<ClientTraffic>> {
         let _ = shard;
         Box::pin(async { Vec::new() })
     }

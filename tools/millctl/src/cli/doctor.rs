@@ -1,12 +1,13 @@
 //! `millctl doctor`: samples all brokers twice and reports the cluster's bottlenecks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
 use millrace_client::Client;
-use millrace_doctor::{MAX_SECONDS, diagnose};
+use millrace_doctor::{MAX_SECONDS, blocking_producers, diagnose_with_ids};
 use millrace_latency::sample::PATH;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::connect::failure;
 use super::exit::{Exit, Failure};
@@ -32,7 +33,9 @@ pub(super) async fn run(client: &Client, doctor: &Doctor, output: &Output) -> Re
         note(&format!("observing the cluster for {} s", doctor.seconds));
     }
     sleep(Duration::from_secs(doctor.seconds)).await;
-    let diagnosis = diagnose(&before, &sample_all().await?);
+    let after = sample_all().await?;
+    let ids = transactional_ids(client, &blocking_producers(&after)).await;
+    let diagnosis = diagnose_with_ids(&before, &after, &ids);
     output.result(&diagnosis, ToString::to_string)?;
     match diagnosis.missing.is_empty() {
         true => Ok(()),
@@ -41,4 +44,15 @@ pub(super) async fn run(client: &Client, doctor: &Doctor, output: &Output) -> Re
             "not all brokers could be observed",
         )),
     }
+}
+
+/// Returns those IDs that can be found. The diagnosis names the other producers by their number.
+async fn transactional_ids(client: &Client, producers: &[i64]) -> BTreeMap<i64, String> {
+    if producers.is_empty() {
+        return BTreeMap::new();
+    }
+    let listed = timeout(SAMPLE_TIMEOUT, client.list_transactions()).await;
+    let listed = listed.into_iter().flatten().flatten();
+    let ids = listed.map(|it| (it.producer.id.0, it.id));
+    ids.filter(|(id, _)| producers.contains(id)).collect()
 }

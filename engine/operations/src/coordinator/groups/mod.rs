@@ -32,7 +32,7 @@ use millrace_model::{
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{Changed, NamedKind};
 use millrace_runtime::across;
-use millrace_shard::metrics::Counter;
+use millrace_shard::metrics::{Counter, Event, SourceRef};
 use millrace_shard::partition::PartitionLog;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::dynamic::group_overrides;
@@ -45,7 +45,7 @@ use super::topic::{CoordinatorTopic, Layout};
 use super::transactions::{InTransaction, admit, rejection_of as refusal_of_transaction};
 use super::turns::Turn;
 use super::{Coordinators, ShardCoordinators, all_local, code_of};
-pub(crate) use report::commits;
+pub(crate) use report::all_groups;
 pub use report::report;
 use topics_image::Images;
 
@@ -134,9 +134,12 @@ impl Machine for GroupMachine {
         input: Input,
         effects: &mut Vec<GroupEffect>,
     ) {
+        let metrics = shard.metrics();
+        if let Some(source) = joining_member(&input) {
+            metrics.attribute(Event::Join, "", source, 1);
+        }
         self.0.handle(now, input, effects);
         let generations = effects.iter().filter(|effect| is_new_generation(effect));
-        let metrics = shard.metrics();
         metrics.add(Counter::GroupRebalances, generations.count() as u64);
     }
 
@@ -232,6 +235,29 @@ impl Machine for GroupMachine {
             coordinator.machine(|machine| machine.0.configure(settings, &overrides));
         }
     }
+}
+
+/// Returns the client and the group if the input is the first request of a member.
+fn joining_member(input: &Input) -> Option<SourceRef<'_>> {
+    let Input::Request {
+        client, request, ..
+    } = input
+    else {
+        return None;
+    };
+    let group = match request {
+        Request::Join(it) if it.member.is_empty() => &it.group,
+        Request::ConsumerHeartbeat(it) if it.member_epoch == 0 => &it.group,
+        Request::StreamsHeartbeat(it) if it.member_epoch == 0 => &it.group,
+        Request::ShareHeartbeat(it) if it.member_epoch == 0 => &it.group,
+        _ => return None,
+    };
+    Some(SourceRef {
+        client_id: Some(&client.id),
+        address: client.host.trim_start_matches('/').parse().ok(),
+        group: Some(group),
+        ..SourceRef::default()
+    })
 }
 
 /// Detects a new generation: the leader of a classic group gets one join response per generation.

@@ -5,6 +5,7 @@
 //! produce or commit path.
 
 use futures_lite::future::or;
+use millrace_latency::sample::GroupSample;
 use millrace_macros::boxed;
 use millrace_runtime::collections::HashMap;
 use millrace_shard::metrics::{GroupProgress, GroupsInState, GroupsReport};
@@ -25,19 +26,34 @@ use crate::queues::largest_lags;
 /// beyond that, monitoring tools should use the protocol.
 const MAX_OFFSETS_PER_SHARD: usize = 10_000;
 
-/// The groups of one shard's coordinators.
+/// The groups of one shard's coordinators, or of one broker's.
 #[derive(Default)]
-struct LocalGroups {
+pub(crate) struct LocalGroups {
     /// Group and member counts by group type and state.
     states: BTreeMap<(&'static str, &'static str), (u64, u64)>,
-    progress: Vec<GroupProgress>,
+    pub(crate) progress: Vec<GroupProgress>,
+    /// The groups that have had a member.
+    pub(crate) memberships: Vec<(String, GroupSample)>,
     omitted: u64,
 }
 
 /// Builds the report for all groups of the broker.
 #[boxed]
 pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
-    let mut report = commits(shard).await?;
+    let groups = all_groups(shard).await?;
+    let states = groups.states.into_iter();
+    let states = states.map(|((group_type, state), (groups, members))| GroupsInState {
+        group_type,
+        state,
+        groups,
+        members,
+    });
+    let mut report = GroupsReport {
+        states: states.collect(),
+        progress: groups.progress,
+        omitted: groups.omitted,
+        share_lags: Vec::new(),
+    };
     find_high_watermarks(shard, &mut report.progress).await?;
     let collect_local = async |shard: Rc<Shard>| largest_lags(&shard, MAX_OFFSETS_PER_SHARD).await;
     for lags in shard.on_all(collect_local).await {
@@ -46,26 +62,14 @@ pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
     Ok(report)
 }
 
-/// Builds the report without the high watermarks.
-pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
+/// Collects the groups of all shards, without the high watermarks.
+pub(crate) async fn all_groups(shard: &Rc<Shard>) -> Result<LocalGroups, Rejection> {
     let mut merged = LocalGroups::default();
     let collect_local = async |shard: Rc<Shard>| local_groups(&shard).await;
     for shard_groups in shard.on_all(collect_local).await {
         merged.add(shard_groups?);
     }
-    let states = merged.states.into_iter();
-    let states = states.map(|((group_type, state), (groups, members))| GroupsInState {
-        group_type,
-        state,
-        groups,
-        members,
-    });
-    Ok(GroupsReport {
-        states: states.collect(),
-        progress: merged.progress,
-        omitted: merged.omitted,
-        share_lags: Vec::new(),
-    })
+    Ok(merged)
 }
 
 impl LocalGroups {
@@ -74,6 +78,7 @@ impl LocalGroups {
             self.count(state, groups, members);
         }
         self.progress.extend(other.progress);
+        self.memberships.extend(other.memberships);
         self.omitted += other.omitted;
     }
 
@@ -135,11 +140,18 @@ async fn inspect(
         group: group.clone(),
         required_type: None,
     };
-    let members = match call(shard, coordinator, Client::default(), describe).await {
-        Response::Described(described) => described.members.len() as u64,
-        _ => 0,
+    let membership = match call(shard, coordinator, Client::default(), describe).await {
+        Response::Described(described) => GroupSample {
+            epoch: described.epoch.try_into().unwrap_or(0),
+            members: described.members.len() as u32,
+        },
+        _ => GroupSample::default(),
     };
+    let members = membership.members.into();
     local.count((group_type.name(), state.name()), 1, members);
+    if membership.epoch > 0 {
+        local.memberships.push((group.clone(), membership));
+    }
     let fetch = Request::FetchOffsets(FetchOffsets {
         group: group.clone(),
         member: None,

@@ -1,9 +1,11 @@
 //! Rules for the behaviour of clients.
 
+use millrace_latency::attribution::{DUPLICATES, Event};
 use millrace_latency::display::size;
+use millrace_latency::sample::ShardCounters;
 
-use super::{MIN_EVENTS, any_of, percent, ratio};
-use crate::interval::Interval;
+use super::{MAX_NAMED, MIN_EVENTS, any_of, percent, ratio, sources, with_names};
+use crate::interval::{Interval, PartitionInterval};
 
 /// Below this size, the fixed cost of a batch far exceeds the cost of its bytes.
 const TINY_BATCH_BYTES: f64 = 2048.0;
@@ -25,20 +27,64 @@ const STORM_RATE: f64 = 200.0;
 const EMPTY_FETCH_BYTES: f64 = 61.0;
 
 pub(super) fn quota(broker: &Interval) -> Option<String> {
-    let names = broker.quotas.join(" and ");
-    (!names.is_empty()).then(|| format!("clients were throttled for exceeding {names}"))
+    let (names, clients) = (
+        broker.quotas.join(" and "),
+        sources::of(broker, Event::Throttle, ""),
+    );
+    (!names.is_empty()).then(|| format!("clients{clients} were throttled for exceeding {names}"))
 }
 
 pub(super) fn tiny_batches(broker: &Interval) -> Option<String> {
-    broker.shards.iter().find_map(|shard| {
-        let rate = broker.rate(shard.counters.batches);
-        let bytes = ratio(shard.counters.bytes_in, shard.counters.batches);
-        let is_costly = shard.busy >= TINY_BATCH_BUSY && rate >= TINY_BATCH_RATE;
-        (is_costly && bytes < TINY_BATCH_BYTES).then(|| {
-            let (id, busy, bytes) = (shard.id, percent(shard.busy), size(bytes));
-            format!("shard {id} was {busy} busy with {rate:.0} batches/s of {bytes} on average")
-        })
+    let evidence = broker.shards.iter().find_map(|shard| {
+        let batches = describe_tiny(broker, &shard.counters)?;
+        let (id, busy) = (shard.id, percent(shard.busy));
+        (shard.busy >= TINY_BATCH_BUSY)
+            .then(|| format!("shard {id} was {busy} busy with {batches}"))
+    });
+    with_names(evidence, || tiny_batch_producers(broker))
+}
+
+/// Like [`tiny_batches`], however idle the shards are.
+pub(super) fn frequent_tiny_batches(broker: &Interval) -> Option<String> {
+    match describe_tiny(broker, &broker.total) {
+        Some(batches) => any_of([
+            Some(format!("it appended {batches}")),
+            tiny_batch_producers(broker),
+        ]),
+        // The large batches of others can hide a client in the average.
+        None => tiny_batch_clients(broker, TINY_BATCH_RATE),
+    }
+}
+
+fn describe_tiny(broker: &Interval, counters: &ShardCounters) -> Option<String> {
+    let (rate, bytes) = (
+        broker.rate(counters.batches),
+        ratio(counters.bytes_in, counters.batches),
+    );
+    (rate >= TINY_BATCH_RATE && bytes < TINY_BATCH_BYTES)
+        .then(|| format!("{rate:.0} batches/s of {} on average", size(bytes)))
+}
+
+fn tiny_batch_producers(broker: &Interval) -> Option<String> {
+    let min_rate = sources::MIN_SHARE * broker.rate(broker.total.batches);
+    tiny_batch_clients(broker, min_rate).or_else(|| {
+        let records = |it: &PartitionInterval| it.offsets.end.saturating_sub(it.offsets.start);
+        let (topic, _) = sources::largest_topic(broker, records)?;
+        let text = format!("topic {topic} received the most records");
+        any_of([Some(text), sources::producer(broker, Some(topic))])
     })
+}
+
+fn tiny_batch_clients(broker: &Interval, min_rate: f64) -> Option<String> {
+    let clients = sources::ranked(broker, |it| it.batches_per_second).filter_map(|it| {
+        let (rate, bytes) = (
+            it.batches_per_second,
+            it.bytes_in_per_second / it.batches_per_second,
+        );
+        (rate >= min_rate && bytes < TINY_BATCH_BYTES)
+            .then(|| format!("{} sent {rate:.0} batches/s of {}", it.source, size(bytes)))
+    });
+    any_of(clients.take(MAX_NAMED).map(Some))
 }
 
 pub(super) fn one_in_flight(broker: &Interval) -> Option<String> {
@@ -48,8 +94,14 @@ pub(super) fn one_in_flight(broker: &Interval) -> Option<String> {
     let waiting = shards.filter(|it| it.ack_us > it.task_us);
     let lockstep: u64 = waiting.map(|it| it.lockstep_acks).sum();
     let acks = broker.total.acks;
-    (lockstep >= MIN_EVENTS && ratio(lockstep, acks) >= LOCKSTEP_FRACTION).then(|| {
+    let evidence = (lockstep >= MIN_EVENTS && ratio(lockstep, acks) >= LOCKSTEP_FRACTION).then(|| {
         format!("{lockstep} of {acks} produce requests arrived just after the response to the previous one")
+    });
+    with_names(evidence, || {
+        let clients =
+            sources::ranked(broker, |it| it.batches_per_second).filter(|it| it.is_lockstep);
+        let clients = clients.map(|it| Some(format!("{} waits for each response", it.source)));
+        any_of(clients.take(MAX_NAMED)).or_else(|| sources::producer(broker, None))
     })
 }
 
@@ -58,20 +110,35 @@ pub(super) fn rejections(broker: &Interval) -> Option<String> {
         .errors
         .iter()
         .map(|(reason, count)| (reason.as_str(), *count));
-    let counts = errors.chain([(
-        "batches sent again after a timeout or a lost connection",
-        broker.total.duplicates,
-    )]);
-    any_of(counts.map(|(reason, count)| (count >= MIN_EVENTS).then(|| format!("{count} {reason}"))))
+    let counts = errors.chain([(DUPLICATES, broker.total.duplicates)]);
+    any_of(
+        counts
+            .filter(|it| it.1 >= MIN_EVENTS)
+            .map(|(reason, count)| {
+                let names = [Event::Rejection, Event::PartitionError]
+                    .map(|it| sources::of(broker, it, reason));
+                let names = names.into_iter().find(|it| !it.is_empty());
+                Some(format!("{count} {reason}{}", names.unwrap_or_default()))
+            }),
+    )
 }
 
 pub(super) fn churn(broker: &Interval) -> Option<String> {
     let rate = broker.rate(broker.total.connections);
-    (rate >= CHURN_RATE).then(|| format!("clients opened {rate:.0} connections/s"))
+    let clients = sources::of(broker, Event::Connection, "");
+    (rate >= CHURN_RATE).then(|| format!("clients opened {rate:.0} connections/s{clients}"))
 }
 
 pub(super) fn storm(broker: &Interval) -> Option<String> {
-    any_of(broker.requests.iter().map(|(api, &count)| {
+    any_of(storms(broker).map(|(api, rate)| {
+        let clients = sources::of(broker, Event::Request, api);
+        Some(format!("clients sent {rate:.0} {api} requests/s{clients}"))
+    }))
+}
+
+/// Returns the APIs that have a storm, with their rates.
+pub(super) fn storms(broker: &Interval) -> impl Iterator<Item = (&str, f64)> {
+    broker.requests.iter().filter_map(|(api, &count)| {
         let is_wasteful = match api.as_str() {
             "Produce" | "ShareAcknowledge" => false,
             "Fetch" | "ShareFetch" => ratio(broker.total.bytes_out, count) < EMPTY_FETCH_BYTES,
@@ -80,7 +147,6 @@ pub(super) fn storm(broker: &Interval) -> Option<String> {
             _ => count > broker.total.batches,
         };
         let rate = broker.rate(count);
-        (is_wasteful && rate >= STORM_RATE)
-            .then(|| format!("clients sent {rate:.0} {api} requests/s"))
-    }))
+        (is_wasteful && rate >= STORM_RATE).then_some((api.as_str(), rate))
+    })
 }

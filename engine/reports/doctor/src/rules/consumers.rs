@@ -1,9 +1,13 @@
 //! Rules for consumers that fall behind.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{MIN_EVENTS, any_of, percent, ratio};
+use millrace_latency::HeldBackEntry;
+use millrace_latency::attribution::Event;
+
+use super::{MAX_NAMED, MIN_EVENTS, any_of, percent, ratio, sources};
 use crate::interval::{Interval, PartitionInterval, PartitionKey};
 
 /// The lag, in seconds of production, that the default commit interval of a consumer explains.
@@ -24,9 +28,6 @@ const LONG_TRANSACTION_MS: i64 = 5_000;
 /// Fewer rebalances are normal when consumers start.
 const REBALANCES: u64 = 3;
 
-/// The number of groups that are named for a broker.
-const MAX_LISTED_GROUPS: usize = 3;
-
 /// The partitions and active groups of the whole cluster.
 pub(super) struct Consumers<'a> {
     partitions: BTreeMap<&'a PartitionKey, &'a PartitionInterval>,
@@ -46,7 +47,7 @@ impl<'a> Consumers<'a> {
             .commits
             .iter()
             .filter_map(|(group, commits)| self.group_evidence(broker, group, commits));
-        any_of(groups.take(MAX_LISTED_GROUPS).map(Some)).or_else(|| slow_reads(broker))
+        any_of(groups.take(MAX_NAMED).map(Some)).or_else(|| slow_reads(broker))
     }
 
     fn group_evidence(
@@ -88,7 +89,7 @@ impl<'a> Consumers<'a> {
         let topic = example
             .filter(|_| produced >= MIN_EVENTS && ratio(committed, produced) < KEEP_UP_FRACTION)?;
         Some(format!(
-            "in the partitions where it is far behind, group {group} committed {committed} records while {produced} were produced, and its lag grew to {lag}, including topic {topic}"
+            "in the partitions where it is far behind, group {group:?} committed {committed} records while {produced} were produced, and its lag grew to {lag}, including topic {topic}"
         ))
     }
 }
@@ -110,19 +111,64 @@ fn slow_reads(broker: &Interval) -> Option<String> {
         })
 }
 
-pub(super) fn open_transaction(broker: &Interval) -> Option<String> {
-    let oldest = broker.transactions.first()?;
-    let age_ms = broker.now_ms.saturating_sub(oldest.since_ms);
-    (age_ms >= LONG_TRANSACTION_MS).then(|| {
-        format!("a transaction of producer {} has been open for {} s, and holds back {} records of {}-{}", oldest.producer_id, age_ms / 1000, oldest.lag(), oldest.topic, oldest.partition)
-    })
+pub(crate) fn is_long_transaction(transaction: &HeldBackEntry, now_ms: i64) -> bool {
+    now_ms.saturating_sub(transaction.since_ms) >= LONG_TRANSACTION_MS
+}
+
+pub(super) fn open_transaction(broker: &Interval, ids: &BTreeMap<i64, String>) -> Option<String> {
+    let mut producers = BTreeSet::new();
+    let long = broker
+        .transactions
+        .iter()
+        .filter(|it| is_long_transaction(it, broker.now_ms) && producers.insert(it.producer_id));
+    any_of(long.take(MAX_NAMED).map(|it| {
+        let name = match ids.get(&it.producer_id) {
+            Some(id) => format!("transactional ID {id:?} (producer {})", it.producer_id),
+            None => format!("producer {}", it.producer_id),
+        };
+        let seconds = broker.now_ms.saturating_sub(it.since_ms) / 1000;
+        Some(format!(
+            "a transaction of {name} has been open for {seconds} s, and holds back {} record{} of {}-{}",
+            it.lag(),
+            if it.lag() == 1 { "" } else { "s" },
+            it.topic,
+            it.partition
+        ))
+    }))
 }
 
 pub(super) fn unstable(broker: &Interval) -> Option<String> {
-    let (rebalances, timeouts) = (broker.total.rebalances, broker.total.lock_timeouts);
-    any_of([
-        (rebalances >= REBALANCES).then(|| format!("its groups rebalanced {rebalances} times")),
-        (timeouts >= MIN_EVENTS)
-            .then(|| format!("the locks of {timeouts} records of share groups expired")),
-    ])
+    any_of([rebalances(broker), lock_timeouts(broker)])
+}
+
+pub(super) fn rebalances(broker: &Interval) -> Option<String> {
+    if broker.groups.is_empty() {
+        // The groups are new or hidden, or the broker runs an earlier release.
+        let (count, joins) = (
+            broker.total.rebalances,
+            sources::of(broker, Event::Join, ""),
+        );
+        return (count >= REBALANCES)
+            .then(|| format!("its groups rebalanced {count} times{joins}"));
+    }
+    let looping = broker.groups.iter().filter_map(|(group, [before, after])| {
+        let count = after.epoch.saturating_sub(before.epoch);
+        // Each member that joins or leaves for good explains one rebalance.
+        let unexplained = count.saturating_sub(after.members.abs_diff(before.members));
+        (u64::from(unexplained) >= REBALANCES).then_some((Reverse(count), group))
+    });
+    let looping = BTreeSet::from_iter(looping).into_iter().take(MAX_NAMED);
+    any_of(looping.map(|(Reverse(count), group)| {
+        let joins = sources::of_joins(broker, group);
+        Some(format!("group {group:?} rebalanced {count} times{joins}"))
+    }))
+}
+
+pub(super) fn lock_timeouts(broker: &Interval) -> Option<String> {
+    let (count, groups) = (
+        broker.total.lock_timeouts,
+        sources::of(broker, Event::LockTimeout, ""),
+    );
+    (count >= MIN_EVENTS)
+        .then(|| format!("the locks of {count} records of share groups expired{groups}"))
 }

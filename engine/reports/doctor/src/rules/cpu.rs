@@ -2,7 +2,7 @@
 
 use millrace_latency::display::micros;
 
-use super::{MIN_EVENTS, any_of, median, percent, ratio};
+use super::{MIN_EVENTS, any_of, median, percent, ratio, sources};
 use crate::Cause;
 use crate::interval::{Interval, ShardInterval};
 
@@ -53,6 +53,10 @@ pub(super) fn pauses(broker: &Interval) -> Option<String> {
     ])
 }
 
+pub(super) fn was_paused(broker: &Interval, cause: &str) -> bool {
+    paused(broker, cause, "").is_some()
+}
+
 fn paused(broker: &Interval, cause: &str, reason: &str) -> Option<String> {
     let time = *broker.paused_us.get(cause)?;
     (time >= PAUSED_US && broker.fraction(time) >= PAUSED_FRACTION)
@@ -72,16 +76,15 @@ pub(super) fn is_starved(broker: &Interval) -> bool {
 }
 
 pub(super) fn stolen(broker: &Interval) -> Option<String> {
-    let shard = broker
-        .shards
-        .iter()
-        .max_by_key(|it| it.counters.run_queue_us)?;
+    any_of([contention(broker), steal(broker)])
+}
+
+pub(super) fn contention(broker: &Interval) -> Option<String> {
+    let shards = broker.shards.iter();
+    let shard = shards.max_by_key(|it| it.counters.run_queue_us)?;
     let waiting = broker.fraction(shard.counters.run_queue_us);
     // The kernel counts throttled time as time in the run queue.
     let contended = waiting - broker.fraction(broker.host.throttled_us);
-    let steal = ratio(broker.host.steal_ticks, broker.host.demand_ticks);
-    // An idle machine demands so little that any steal time is a large part of it.
-    let is_steal_relevant = broker.rate(broker.host.steal_ticks) >= MIN_EVENTS as f64;
     any_of([
         (contended >= RUN_QUEUE_FRACTION).then(|| {
             format!(
@@ -90,9 +93,17 @@ pub(super) fn stolen(broker: &Interval) -> Option<String> {
                 percent(waiting)
             )
         }),
-        (steal >= STEAL_FRACTION && is_steal_relevant)
-            .then(|| format!("the hypervisor withheld {} of the CPU time", percent(steal))),
         paused(broker, "run_queue", "by other threads"),
+    ])
+}
+
+pub(super) fn steal(broker: &Interval) -> Option<String> {
+    let steal = ratio(broker.host.steal_ticks, broker.host.demand_ticks);
+    // An idle machine demands so little that any steal time is a large part of it.
+    let is_relevant = broker.rate(broker.host.steal_ticks) >= MIN_EVENTS as f64;
+    any_of([
+        (steal >= STEAL_FRACTION && is_relevant)
+            .then(|| format!("the hypervisor withheld {} of the CPU time", percent(steal))),
         paused(broker, "steal", "by the hypervisor"),
     ])
 }
@@ -127,6 +138,7 @@ pub(super) fn saturation(broker: &Interval, median_busy: f64, cause: Cause) -> O
                 it.topic, it.partition
             )
         }),
+        partition.and_then(|it| sources::producer(broker, Some(&it.topic))),
     ])
 }
 

@@ -1,15 +1,22 @@
 //! The rules. Each returns its evidence if it applies to a broker.
 //!
 //! A rule reports a cost that clients pay, not a mere pattern: small batches or an uneven load are
-//! no finding while the shards have capacity left.
+//! only an observation while the shards have capacity left.
 
+mod advice;
 mod clients;
 mod consumers;
 mod cpu;
 mod network;
+mod skew;
+mod sources;
 mod stages;
 mod storage;
 mod tiering;
+
+use std::collections::BTreeMap;
+
+pub(crate) use consumers::is_long_transaction;
 
 use crate::interval::Interval;
 use crate::{Cause, Evidence, Finding};
@@ -17,14 +24,16 @@ use crate::{Cause, Evidence, Finding};
 /// Fewer events than this do not support a finding.
 const MIN_EVENTS: u64 = 10;
 
-pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
-    let find = |cause: Cause, rule: &dyn Fn(&Interval) -> Option<String>| {
-        let evidence = cluster.iter().filter_map(|it| {
-            let (broker, text) = (it.broker, rule(it)?);
-            Some(Evidence { broker, text })
-        });
-        finding(cause, evidence.collect())
-    };
+/// The number of clients, groups or topics that are named for a broker.
+const MAX_NAMED: usize = 3;
+
+type Rule<'a> = &'a dyn Fn(&Interval) -> Option<String>;
+
+pub(crate) fn apply(
+    cluster: &[Interval],
+    transactional_ids: &BTreeMap<i64, String>,
+) -> Vec<Finding> {
+    let find = |cause, rule: Rule<'_>| evaluate(cluster, cause, rule);
     let median_busy = cpu::median_busy(cluster);
     let saturation = |cause| find(cause, &|it| cpu::saturation(it, median_busy, cause));
     let followers = network::Followers::new(cluster);
@@ -37,7 +46,11 @@ pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
             || storage::is_slow(it, &baseline(it))
     });
     let findings = [
-        finding(Cause::UnavailableBroker, followers.unavailable(cluster)),
+        finding(
+            cluster,
+            Cause::UnavailableBroker,
+            followers.unavailable(cluster),
+        ),
         find(Cause::CpuQuota, &cpu::quota),
         find(Cause::Pauses, &cpu::pauses),
         find(Cause::StolenCpu, &cpu::stolen),
@@ -75,7 +88,9 @@ pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
         }),
         find(Cause::ColdReaders, &storage::cold_readers),
         find(Cause::RemoteReaders, &tiering::remote_readers),
-        find(Cause::OpenTransaction, &consumers::open_transaction),
+        find(Cause::OpenTransaction, &|it| {
+            consumers::open_transaction(it, transactional_ids)
+        }),
         find(Cause::UnstableGroups, &consumers::unstable),
         find(Cause::GrowingLag, &|it| consumers.growing_lag(it)),
         find(Cause::SlowProcessing, &stages::slow_processing),
@@ -98,12 +113,34 @@ pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
     findings
 }
 
-fn finding(cause: Cause, evidence: Vec<Evidence>) -> Option<Finding> {
-    (!evidence.is_empty()).then_some(Finding {
+/// Returns the patterns that would limit a higher load. The shares of a topic's partitions are only
+/// known if the cluster `is_complete`.
+pub(crate) fn observe(cluster: &[Interval], is_complete: bool) -> Vec<Finding> {
+    let topics = skew::Topics::new(cluster);
+    let hot_partitions = |it: &Interval| topics.hot_partitions(it).filter(|_| is_complete);
+    let observations = [
+        evaluate(cluster, Cause::TinyBatches, &clients::frequent_tiny_batches),
+        evaluate(cluster, Cause::HotPartition, &hot_partitions),
+    ];
+    observations.into_iter().flatten().collect()
+}
+
+fn evaluate(cluster: &[Interval], cause: Cause, rule: Rule<'_>) -> Option<Finding> {
+    let evidence = cluster.iter().filter_map(|it| {
+        let (broker, text) = (it.broker, rule(it)?);
+        Some(Evidence { broker, text })
+    });
+    finding(cluster, cause, evidence.collect())
+}
+
+fn finding(cluster: &[Interval], cause: Cause, evidence: Vec<Evidence>) -> Option<Finding> {
+    let is_affected = |broker: &&Interval| evidence.iter().any(|it| it.broker == broker.broker);
+    let affected: Vec<_> = cluster.iter().filter(is_affected).collect();
+    (!evidence.is_empty()).then(|| Finding {
         cause,
         title: cause.title(),
         evidence,
-        advice: cause.advice(),
+        advice: advice::for_brokers(cause, &affected),
     })
 }
 
@@ -125,6 +162,11 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 
 fn percent(fraction: f64) -> String {
     format!("{:.0}%", fraction.min(1.0) * 100.0)
+}
+
+/// Appends the names of those responsible to the evidence, if there is any.
+fn with_names(evidence: Option<String>, names: impl FnOnce() -> Option<String>) -> Option<String> {
+    any_of([Some(evidence?), names()])
 }
 
 /// Joins the evidence of the conditions that hold.

@@ -6,7 +6,7 @@ use millrace_latency::display::{micros, size};
 use millrace_latency::sample::FollowerWait;
 use millrace_latency::{ConnectionEntry, Stage};
 
-use super::{MIN_EVENTS, any_of, cpu, median, ratio, stages};
+use super::{MIN_EVENTS, any_of, cpu, median, ratio, sources, stages, with_names};
 use crate::Evidence;
 use crate::interval::Interval;
 
@@ -47,6 +47,9 @@ pub(super) fn slow_client(broker: &Interval) -> Option<String> {
     let blocked = clients().find(|it| it.unsent_bytes >= BLOCKED_BYTES);
     let uploads =
         stages::slow(broker, Stage::Receive).or_else(|| stages::stall(broker, Stage::Receive));
+    let uploads = with_names(uploads, || {
+        sources::slowest_batch(broker, &[Stage::Receive])
+    });
     any_of([
         distant.map(|it| {
             format!(

@@ -3,7 +3,7 @@
 use millrace_latency::display::micros;
 use millrace_latency::{Band, Stage};
 
-use super::{MIN_EVENTS, cpu, ratio};
+use super::{MIN_EVENTS, any_of, cpu, ratio, sources, with_names};
 use crate::interval::Interval;
 
 /// The mean produce latency that is not called healthy, even if no rule explains it.
@@ -30,7 +30,10 @@ pub(super) fn slow(broker: &Interval, stage: Stage) -> Option<String> {
 
 pub(super) fn slow_processing(broker: &Interval) -> Option<String> {
     let evidence = slow(broker, Stage::Queue).or_else(|| slow(broker, Stage::Append));
-    evidence.filter(|_| !cpu::is_interrupted(broker))
+    with_names(evidence.filter(|_| !cpu::is_interrupted(broker)), || {
+        let batch = sources::slowest_batch(broker, &[Stage::Queue, Stage::Append]);
+        any_of([sources::recompression(broker), batch])
+    })
 }
 
 pub(super) fn unexplained_latency(broker: &Interval) -> Option<String> {

@@ -1,9 +1,10 @@
 //! Rules for the disk and for memory.
 
 use millrace_latency::Stage;
+use millrace_latency::attribution::Event;
 use millrace_latency::display::{micros, size};
 
-use super::{MIN_EVENTS, any_of, cpu, median, percent, ratio, stages};
+use super::{MIN_EVENTS, any_of, cpu, median, percent, ratio, sources, stages, with_names};
 use crate::interval::Interval;
 
 /// The mean latency of slow writes. Network volumes take a few milliseconds when they are healthy.
@@ -87,7 +88,12 @@ pub(super) fn full_disk(broker: &Interval) -> Option<String> {
 }
 
 pub(super) fn exhausted_iops(broker: &Interval, peers: &Peers) -> Option<String> {
-    slow_writes(broker, peers).filter(|_| has_many_small_writes(broker))
+    let evidence = slow_writes(broker, peers).filter(|_| has_many_small_writes(broker));
+    with_names(evidence, || {
+        let (topic, count) = sources::largest_topic(broker, |it| (it.produced_bytes > 0).into())?;
+        let text = format!("{count} partitions of topic {topic} were written");
+        any_of([Some(text), sources::producer(broker, Some(topic))])
+    })
 }
 
 pub(super) fn slow_device(broker: &Interval, peers: &Peers) -> Option<String> {
@@ -137,7 +143,7 @@ fn slow_writes(broker: &Interval, peers: &Peers) -> Option<String> {
     })
 }
 
-fn is_journaling(broker: &Interval) -> bool {
+pub(super) fn is_journaling(broker: &Interval) -> bool {
     broker.total.journal_runs > broker.total.log_writes
 }
 
@@ -159,12 +165,15 @@ fn has_many_small_writes(broker: &Interval) -> bool {
 pub(super) fn memory_pressure(broker: &Interval) -> Option<String> {
     let (waits, waiters) = (broker.total.memory_waits, broker.memory_waiters);
     let stalled = broker.fraction(broker.host.memory_stall_us);
-    any_of([
+    let waiting = any_of([
         (waits >= MIN_EVENTS).then(|| format!("producers waited for memory {waits} times")),
         (waiters > 0).then(|| {
             format!("the queue for memory had a length of at least {waiters} in both samples")
         }),
-        (stalled >= MEMORY_STALL).then(|| {
+    ]);
+    any_of([
+        with_names(waiting, || sources::producer(broker, None)),
+        has_memory_stalls(broker).then(|| {
             format!(
                 "the kernel reports memory stalls for up to {} of the time",
                 percent(stalled)
@@ -173,15 +182,22 @@ pub(super) fn memory_pressure(broker: &Interval) -> Option<String> {
     ])
 }
 
+pub(super) fn has_memory_stalls(broker: &Interval) -> bool {
+    broker.fraction(broker.host.memory_stall_us) >= MEMORY_STALL
+}
+
 pub(super) fn background_work(broker: &Interval) -> Option<String> {
     let (replicas, compacted) = (
         broker.incoming_replicas,
         broker.rate(broker.total.compacted_bytes),
     );
+    let moved = broker.incoming_topic.as_ref();
+    let moved = moved.map_or_else(String::new, |it| format!(", including topic {it}"));
+    let topics = sources::of(broker, Event::Compaction, "");
     any_of([
-        (replicas > 0).then(|| format!("{replicas} replicas were being moved to it")),
+        (replicas > 0).then(|| format!("{replicas} replicas were being moved to it{moved}")),
         (compacted >= COLD_BYTES_PER_SECOND)
-            .then(|| format!("compaction rewrote {}/s", size(compacted))),
+            .then(|| format!("compaction rewrote {}/s{topics}", size(compacted))),
     ])
 }
 
@@ -197,13 +213,14 @@ pub(super) fn read_amplification(broker: &Interval, cluster: &[Interval]) -> Opt
     );
     let is_amplified =
         consumed > 0.0 && read >= COLD_BYTES_PER_SECOND.max(AMPLIFICATION * consumed);
-    (is_amplified && !is_copying && total.cache_misses >= MIN_EVENTS).then(|| {
+    let evidence = (is_amplified && !is_copying && total.cache_misses >= MIN_EVENTS).then(|| {
         format!(
             "the disk read {}/s, {:.0} times what consumers received",
             size(read),
             read / consumed
         )
-    })
+    });
+    with_names(evidence, || sources::readers(broker))
 }
 
 pub(super) fn cold_readers(broker: &Interval) -> Option<String> {
@@ -215,8 +232,9 @@ pub(super) fn cold_readers(broker: &Interval) -> Option<String> {
     let is_cold = read >= COLD_BYTES_PER_SECOND.max(COLD_FRACTION * consumed);
     // Compaction and followers also read. A replay causes no misses if read-ahead keeps up with it.
     let is_replay = consumed >= (read / 2.0).max(REPLAY_FACTOR * broker.rate(total.bytes_in));
-    (is_cold && (total.cache_misses >= MIN_EVENTS || is_replay)).then(|| {
+    let evidence = (is_cold && (total.cache_misses >= MIN_EVENTS || is_replay)).then(|| {
         let (misses, read, consumed) = (total.cache_misses, size(read), size(consumed));
         format!("the disk read {read}/s for {consumed}/s consumed, and consumers waited for it {misses} times")
-    })
+    });
+    with_names(evidence, || sources::readers(broker))
 }

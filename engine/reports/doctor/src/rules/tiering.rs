@@ -2,7 +2,7 @@
 
 use millrace_latency::display::size;
 
-use super::MIN_EVENTS;
+use super::{MIN_EVENTS, sources, with_names};
 use crate::interval::Interval;
 
 pub(super) fn faulty_directory(broker: &Interval) -> Option<String> {
@@ -26,14 +26,15 @@ pub(super) fn stalled_uploads(broker: &Interval) -> Option<String> {
 
 pub(super) fn remote_readers(broker: &Interval) -> Option<String> {
     let remote = broker.remote;
-    (remote.cache_misses >= MIN_EVENTS && remote.read_bytes > 0).then(|| {
+    let evidence = (remote.cache_misses >= MIN_EVENTS && remote.read_bytes > 0).then(|| {
         format!(
             "consumers waited for the store {} times, which served {}/s at {:.0} requests/s",
             remote.cache_misses,
             size(broker.rate(remote.read_bytes)),
             broker.rate(remote.requests),
         )
-    })
+    });
+    with_names(evidence, || sources::readers(broker))
 }
 
 fn join_problems(problems: Vec<String>) -> Option<String> {

@@ -40,7 +40,6 @@ use millrace_security::token::TokenError;
 use millrace_security::{Now, Principal};
 use millrace_shard::audit::Attempt;
 use millrace_shard::clock;
-use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
 
 use super::frames::{Frame, Frames, ReadEnd, Sender};
@@ -282,7 +281,7 @@ impl Connection {
         if let Admission::Close(reason) = admission {
             let peer = self.socket.peer();
             millrace_log::debug!(%peer, why = ?reason, "closed a Kafka connection before authentication");
-            self.shard.metrics().count(Counter::KafkaConnectionsRefused);
+            self.shard.metrics().count_refused_connection(peer.ip());
             return ControlFlow::Break(StopReason::Close);
         }
         if self.handoff.borrow().login.expects_unframed() {

@@ -17,6 +17,7 @@
 //! first.
 
 mod arrivals;
+mod attribution;
 mod backlog;
 mod fetching;
 mod frames;
@@ -49,7 +50,7 @@ use millrace_security::sasl::Admission;
 use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot};
 use millrace_shard::lockstep::Lockstep;
-use millrace_shard::metrics::Counter;
+use millrace_shard::metrics::Event;
 use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::ValidationSampler;
 use millrace_shard::shard::Shard;
@@ -62,6 +63,7 @@ use super::{fetch, groups, guard, large};
 use crate::KafkaShard;
 use arrivals::Arrivals;
 pub(crate) use arrivals::LaterRequests;
+pub(crate) use attribution::{RequestSampler, client_traffic};
 use fetching::FetchSlot;
 pub(crate) use frames::Memory;
 use frames::{Frame, Frames, ReadEnd};
@@ -221,6 +223,11 @@ impl Connection {
         self.producing.clear();
         self.handoff.borrow().close_share_sessions(&self.shard);
         if !self.has_moved.get() {
+            let stats = &self.handoff.borrow().stats;
+            // The first request would have attributed it, with the client ID.
+            if stats.requests == 0 {
+                self.attribute(Event::Connection, stats);
+            }
             self.socket.shut_down();
         }
     }
@@ -377,7 +384,7 @@ impl Connection {
             self.listener.log_tls_failure(peer, end);
         }
         if !matches!(end, ReadEnd::Broken(_)) {
-            self.shard.metrics().count(Counter::KafkaConnectionsRefused);
+            self.shard.metrics().count_refused_connection(peer.ip());
         }
     }
 
@@ -416,7 +423,7 @@ impl Connection {
             Decoded::Rejected(error) => {
                 let peer = self.socket.peer();
                 millrace_log::debug!(%peer, %error, "closed a Kafka connection");
-                self.shard.metrics().count(Counter::KafkaConnectionsRefused);
+                self.shard.metrics().count_refused_connection(peer.ip());
                 return ControlFlow::Break(StopReason::Close);
             }
         };
@@ -432,11 +439,11 @@ impl Connection {
             }
             return ControlFlow::Break(StopReason::Move(target, frame));
         }
-        let client_id = header.client_id.as_deref();
-        self.handoff
-            .borrow_mut()
-            .stats
-            .record_request(client_id, &request, received_at);
+        {
+            let stats = &mut self.handoff.borrow_mut().stats;
+            stats.record_request(header.client_id.as_deref(), &request, received_at);
+            self.attribute_request(stats, &request, len);
+        }
         let is_fetch = returns_records(header.api);
         if matches!(&request, Request::Fetch(fetch) if fetch::is_in_session(fetch)) {
             self.handoff.borrow_mut().has_session = true;

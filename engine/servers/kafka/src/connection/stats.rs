@@ -16,6 +16,7 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::ListedConnection;
 
 use super::Connection;
+use super::attribution::Inspection;
 use crate::KafkaShard;
 
 /// Names are truncated to this many characters.
@@ -26,14 +27,15 @@ pub(super) struct ConnectionStats {
     since: Timestamp,
     started_at: Instant,
     /// When the last request was fully received.
-    last_request_at: Instant,
-    requests: u64,
-    client_id: Option<String>,
+    pub(super) last_request_at: Instant,
+    pub(super) requests: u64,
+    pub(super) client_id: Option<String>,
     /// Name and version of the client's library.
     software: Option<Arc<(String, String)>>,
-    group: Option<String>,
+    pub(super) group: Option<String>,
     /// Bytes received and sent on previous shards.
     previous_bytes: (u64, u64),
+    pub(super) inspection: Inspection,
 }
 
 impl Default for ConnectionStats {
@@ -48,6 +50,7 @@ impl Default for ConnectionStats {
             software: None,
             group: None,
             previous_bytes: (0, 0),
+            inspection: Inspection::new(now),
         }
     }
 }
@@ -104,11 +107,16 @@ impl ConnectionStats {
 
     /// Takes the statistics for the next shard, including the bytes transferred on this one.
     pub(super) fn take_for_handoff(&mut self, socket: &TcpConnection) -> Self {
-        let (received, sent) = self.previous_bytes;
         Self {
-            previous_bytes: (received + socket.received(), sent + socket.sent()),
+            previous_bytes: self.bytes(socket),
             ..std::mem::take(self)
         }
+    }
+
+    /// Returns the bytes received and sent on all shards.
+    pub(super) fn bytes(&self, socket: &TcpConnection) -> (u64, u64) {
+        let (received, sent) = self.previous_bytes;
+        (received + socket.received(), sent + socket.sent())
     }
 }
 
@@ -136,6 +144,7 @@ impl Connection {
         let seconds = |since| now.saturating_duration_since(since).as_secs_f64();
         let in_flight = self.in_flight.get() as u64;
         let path = self.socket.path();
+        let (bytes_in, bytes_out) = stats.bytes(&self.socket);
         ListedConnection {
             id: 0,
             entry: ConnectionEntry {
@@ -154,8 +163,8 @@ impl Connection {
                 idle_seconds: seconds(stats.last_request_at),
                 requests: stats.requests,
                 answered: stats.requests.saturating_sub(in_flight),
-                bytes_in: stats.previous_bytes.0 + self.socket.received(),
-                bytes_out: stats.previous_bytes.1 + self.socket.sent(),
+                bytes_in,
+                bytes_out,
                 ..ConnectionEntry::default()
             },
         }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future::{or, poll_once};
 use millrace_kafka::{ApiKey, Request};
 use millrace_runtime::sleep;
-use millrace_shard::metrics::Counter;
+use millrace_shard::metrics::{Counter, Event};
 use millrace_shard::shard::quotas::ClientQuotas;
 
 use super::Connection;
@@ -86,6 +86,7 @@ impl Connection {
         if wait.is_zero() {
             return wait;
         }
+        self.attribute(Event::Throttle, &self.handoff.borrow().stats);
         let (throttle, now) = (&self.throttle, millrace_runtime::now());
         let until = Some(now + wait.min(self.max_mute_time()));
         throttle

@@ -7,12 +7,15 @@ use std::time::Instant;
 
 use millrace_kafka::ProduceRequest;
 use millrace_model::ErrorCode;
+use millrace_operations::operations::names::TopicRef;
 use millrace_replication::Rejection;
+use millrace_shard::metrics::attribution::rejected_batches;
+use millrace_shard::metrics::{Event, SourceRef};
 use millrace_shard::shard::Shard;
 
 use super::forwarding::ForwardedRequest;
 use super::per_batch::PerBatch;
-use super::{AppendResult, AppendResults, BatchContext, record_latency, response};
+use super::{AppendResult, AppendResults, BatchContext, record_latency, response, topic_ref};
 use crate::connection::Memory;
 use crate::context::RequestContext;
 use crate::dispatch::Reply;
@@ -65,13 +68,10 @@ impl CompletedProduce {
     /// Builds the reply and records the latency. With `acks=0`, an error closes the connection.
     pub(crate) fn reply(self, shard: &Shard, context: &RequestContext, now: Instant) -> Reply {
         let Self { produce, results } = self;
-        let codes = || {
-            results
-                .iter()
-                .map(|result| result.as_ref().map(|result| result.code))
-        };
-        if codes().any(|code| code == Some(ErrorCode::InvalidRecord)) {
-            context.sampler.restart_validation();
+        let mut codes = results.iter().map(|it| it.as_ref().map(|it| it.code));
+        let is_stored = codes.all(|code| code == Some(ErrorCode::None));
+        if !is_stored {
+            record_errors(shard, context, &produce.request, &results);
         }
         if let Some(last) = produce.results.last() {
             record_latency(shard, context, &produce.contexts, last, now);
@@ -80,12 +80,46 @@ impl CompletedProduce {
             let response = response(shard, context, produce.request, results, &produce.contexts);
             return Reply::Response(response.into());
         }
-        if codes().all(|code| code == Some(ErrorCode::None)) {
+        if is_stored {
             return Reply::NoResponse;
         }
         let (peer, client) = (context.peer, context.client_id.as_deref());
         millrace_log::debug!(%peer, client, "rejected batches sent with acks=0");
         Reply::Close
+    }
+}
+
+/// Attributes the first error of each topic to the client, and restarts its validation if it has
+/// sent invalid records.
+#[cold]
+fn record_errors(
+    shard: &Shard,
+    context: &RequestContext,
+    request: &ProduceRequest,
+    results: &[Option<AppendResult>],
+) {
+    let mut codes = results.iter().flatten().map(|it| it.code);
+    if codes.any(|code| code == ErrorCode::InvalidRecord) {
+        context.sampler.restart_validation();
+    }
+    let mut remaining = results;
+    for topic in &request.topic_data {
+        let of_topic;
+        (of_topic, remaining) = remaining.split_at(topic.partition_data.len());
+        let codes = of_topic.iter().flatten().map(|it| it.code);
+        let mut errors = codes.filter(|code| *code != ErrorCode::None);
+        let Some(code) = errors.next() else {
+            continue;
+        };
+        let mut source = SourceRef::client(context.client_id.as_deref(), context.peer.ip());
+        match topic_ref(context, topic) {
+            TopicRef::Name(name) => source.topic = Some(name),
+            TopicRef::Id(id) => source.topic_id = Some(id),
+        }
+        let (reason, count) = (rejected_batches(code), 1 + errors.count() as u64);
+        shard
+            .metrics()
+            .attribute(Event::Rejection, &reason, source, count);
     }
 }
 

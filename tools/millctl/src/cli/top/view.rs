@@ -17,8 +17,43 @@ pub(super) struct View {
     pub(super) shards: Vec<Row>,
     /// The totals.
     pub(super) all: Row,
+    /// The threads that are not shards, for each broker that reports them.
+    other_threads: Vec<OtherThreads>,
     /// The brokers that the view covers.
     pub(super) brokers: Coverage,
+}
+
+/// A broker's threads for compression, file operations and other blocking work.
+#[derive(Debug, Serialize)]
+struct OtherThreads {
+    broker: u32,
+    /// Their CPU time, as a percentage of one core.
+    busy_percent: f64,
+}
+
+impl OtherThreads {
+    /// `shards` are all shards of one broker.
+    fn new(shards: &[ShardDocument], seconds: f64) -> Option<Self> {
+        let process = shards.first()?.counters.get(ShardTime::PROCESS_CPU)?;
+        let of_shards = shards
+            .iter()
+            .filter_map(|it| it.counters.get("cpu_microseconds"));
+        let micros = process.saturating_sub(of_shards.sum());
+        Some(Self {
+            broker: shards[0].broker,
+            busy_percent: micros as f64 / 1e4 / seconds.max(f64::EPSILON),
+        })
+    }
+
+    fn traffic(&self, is_cluster: bool) -> Vec<String> {
+        let mut cells = vec!["-".to_owned(); TRAFFIC.len()];
+        cells[0] = match is_cluster {
+            true => format!("{}/other", self.broker),
+            false => "other".to_owned(),
+        };
+        cells[1] = format!("{:.0}", self.busy_percent);
+        cells
+    }
 }
 
 /// The activity of one shard or of all. Rates are per second.
@@ -84,7 +119,11 @@ impl View {
                 ..Row::new(&shard.shard.to_string(), shard, cumulative, seconds, 1)
             }
         };
+        let brokers = document.shards.chunk_by(|a, b| a.broker == b.broker);
         Self {
+            other_threads: brokers
+                .filter_map(|it| OtherThreads::new(it, seconds))
+                .collect(),
             uptime_seconds: document.uptime_seconds,
             seconds,
             shards: document.shards.iter().map(row).collect(),
@@ -251,8 +290,10 @@ impl View {
     pub(super) fn text(&self, width: usize) -> String {
         let rows = || self.shards.iter().chain([&self.all]);
         let heading = TRAFFIC.map(str::to_owned).to_vec();
+        let is_cluster = self.brokers.covered.len() > 1;
         let traffic: Vec<_> = std::iter::once(heading)
             .chain(rows().map(Row::traffic))
+            .chain(self.other_threads.iter().map(|it| it.traffic(is_cluster)))
             .collect();
         let has_remote = self
             .all
@@ -342,6 +383,17 @@ mod tests {
             (4.0, 25.0, 6)
         );
         assert_eq!(total.owned_percent, Some(50.0));
+    }
+
+    #[test]
+    fn other_threads_have_the_cpu_time_that_no_shard_has() {
+        let mut document = document();
+        assert!(View::new(&document, &document).other_threads.is_empty());
+        let counters = &mut document.shards[0].counters;
+        counters.insert(ShardTime::PROCESS_CPU.to_owned(), 6_000_000);
+        let text = View::new(&document, &document).text(usize::MAX);
+        let row = text.lines().find(|it| it.starts_with("other")).unwrap();
+        assert_eq!(row.split_whitespace().nth(1), Some("150"), "{text}");
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! `GET doctor`: samples all brokers twice and reports the cluster's bottlenecks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_doctor::{MAX_SECONDS, Samples, diagnose};
+use futures_lite::future::or;
+use millrace_doctor::{MAX_SECONDS, Samples, blocking_producers, diagnose_with_ids};
 use millrace_latency::sample::{BrokerSample, PATH};
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::cluster::Operation;
@@ -12,7 +14,7 @@ use millrace_shard::join;
 use millrace_shard::shard::pace::offload;
 
 use super::problem::Problem;
-use super::{ApiResult, Request, json};
+use super::{ApiResult, Request, json, transactions};
 
 const DEFAULT_SECONDS: u64 = 2;
 
@@ -36,9 +38,14 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     let before = sample_all(request).await;
     sleep(Duration::from_secs(seconds)).await;
     let after = sample_all(request).await;
-    Ok(json(
-        &offload(usize::MAX, move || diagnose(&before, &after)).await,
-    ))
+    let lookup = transactions::ids_of(request, blocking_producers(&after));
+    let timeout = async {
+        sleep(transactions::TIMEOUT).await;
+        BTreeMap::new()
+    };
+    let ids = or(lookup, timeout).await;
+    let diagnose = move || diagnose_with_ids(&before, &after, &ids);
+    Ok(json(&offload(usize::MAX, diagnose).await))
 }
 
 async fn sample_all(request: &Request<'_>) -> Samples {
@@ -81,10 +88,10 @@ async fn sample(request: &Request<'_>, broker: BrokerId) -> Result<BrokerSample,
         shard.partitions = visible.await;
     }
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
-    sample.transactions.retain(|it| may_describe(&it.topic));
+    let may_describe_group = |group: &str| caller.can(Operation::Describe, Resource::group(group));
+    sample.redact(&may_describe, &may_describe_group);
     let visible = pace.filter_map(std::mem::take(&mut sample.commits), |it| {
-        (may_describe(&it.topic) && caller.can(Operation::Describe, Resource::group(&it.group)))
-            .then_some(it)
+        (may_describe(&it.topic) && may_describe_group(&it.group)).then_some(it)
     });
     sample.commits = visible.await;
     Ok(sample)
