@@ -143,11 +143,19 @@ part_clients() {
 
 collector() { (cd tools/interop/collector && MILLRACE=$OLDPWD/$programs/millrace go test -count=1 .); }
 
+protocol_example() {
+    local example=net/wire/examples/python venv=target/protocol/venv
+    python3 -m venv "$venv"
+    "$venv/bin/pip" install --quiet --disable-pip-version-check -r "$example/requirements.txt"
+    "$venv/bin/python" -B "$example/check.py" "$programs"
+}
+
 part_features() {
     local broker=(--broker-binary "$programs/millrace") seeds=20
     step 'documented client examples' tools/interop/run "${broker[@]}" --snippets docs/clients.md
     step 'documented queues and delays' tools/interop/run "${broker[@]}" --snippets docs/queues.md
     step 'documented users and ACLs' tools/interop/run "${broker[@]}" --snippets docs/security.md
+    step 'the native protocol, from Python' protocol_example
     step 'tests that start their own broker' engine/broker/examples/dev/run "${broker[@]}"
     step 'tiered storage: MinIO, kills and a restore' tools/tiering/run --binaries "$programs"
     step 'a hanging transaction' tools/interop/hanging "${broker[@]}"
