@@ -13,6 +13,7 @@ import unittest
 from pathlib import Path
 
 from channels import (
+    ACK,
     ACKS_ALL,
     CONSUME,
     HEADER,
@@ -41,19 +42,21 @@ SHARDS = 3
 USER, PASSWORD = "ad,min=", "pässword: 1"
 SECONDS = 60
 SAMPLE = Partition(bytes(range(0xA0, 0xB0)), 7)
-UNSUPPORTED_VERSION, INVALID_REQUEST = 35, 42
+CORRUPT_MESSAGE, UNSUPPORTED_VERSION, INVALID_REQUEST = 2, 35, 42
 
 
 def page_vectors() -> dict[str, bytes]:
-    blocks = re.findall(r"^```text\n# (\S+)\n(.*?)^```", (ROOT / "docs/protocol.md").read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
-    return {name: bytes.fromhex(re.sub("#.*", "", lines)) for name, lines in blocks}
+    """A vector starts with the line `# NAME`, and ends at the next vector or with its code block."""
+    vectors = re.findall(r"^# ([a-z_.]+)\n((?:[^#`].*\n)+)", (ROOT / "docs/protocol.md").read_text(encoding="utf-8"), re.MULTILINE)
+    return {name: bytes.fromhex(re.sub("#.*", "", lines)) for name, lines in vectors}
 
 
 class Vectors(unittest.TestCase):
     def test_the_page_has_the_golden_bytes(self) -> None:
         golden = dict(line.split(" ", 1) for line in (ROOT / "net/wire/tests/golden.txt").read_text().splitlines())
         vectors = page_vectors()
-        self.assertTrue(vectors)
+        # The frame is compared with the example's encoder, whose frames the broker validates.
+        del vectors["frame.produced"]
         for name, vector in vectors.items():
             with self.subTest(name):
                 self.assertEqual(vector.hex(), golden.get(name))
@@ -63,6 +66,8 @@ class Vectors(unittest.TestCase):
             "request.metadata_some": opening(CONTROL, metadata_request(["orders", "x" * 20])),
             "request.login": opening(CONTROL, login_request(b"p=tls-exporter,,n=alice,r=abc")),
             "request.init_producer_id": opening(CONTROL, producer_id_request()),
+            "frame.produced": encode_frame(SAMPLE, [Record(b"key", b"value")], 1_700_000_000_000, (12, 0), 5),
+            "channel.open_consume.earliest": open_consume(5, SAMPLE, 0),
         }
         vectors = page_vectors()
         self.assertEqual(encoded, {name: vectors[name] for name in encoded})
@@ -110,9 +115,8 @@ class WithBroker(unittest.IsolatedAsyncioTestCase):
             self.assertEqual(sorted(self.millctl("consume", topic, r"--format=%p %o %k:%v\n").splitlines()), consumed)
 
     async def test_a_repeated_batch_is_stored_once(self) -> None:
-        self.millctl("topic", "create", "retries", "--partitions=1")
         connection = await self.logged_in()
-        partition = Partition((await connection.request(metadata_request(["retries"]))).metadata().topics["retries"].id, 0)
+        partition = await self.new_partition(connection, "retries")
         producer = (await connection.request(producer_id_request())).producer_id()
         records = [Record(b"key", None), Record(None, b"")]
         frames = [encode_frame(partition, [record], 1, producer, sequence) for sequence, record in enumerate(records)]
@@ -184,6 +188,29 @@ class WithBroker(unittest.IsolatedAsyncioTestCase):
                 self.assertEqual((record_type, channel), (Type.CLOSED, WHOLE_STREAM))
                 self.assertRegex(str(closed_error(payload)), f"error {INVALID_REQUEST}: .*{explanation}")
                 self.assertEqual(await asyncio.wait_for(stream.reader.read(), SECONDS), b"")
+
+    async def test_an_invalid_frame_closes_only_its_channel(self) -> None:
+        connection = await self.logged_in()
+        partition = await self.new_partition(connection, "faults")
+        frame = encode_frame(partition, [Record(None, b"value")], 1)
+        payloads = [encode_frame(SAMPLE, [Record(None, b"value")], 1), frame + frame, frame[:-16], frame]
+        async with asyncio.timeout(SECONDS):
+            stream = await ChannelStream.open(connection, PRODUCE, ACKS_ALL)
+            for channel, payload in enumerate(payloads):
+                stream.writer.write(channel_record(Type.OPEN_PRODUCE, channel, bytes(partition)))
+                while (await stream.receive())[0] != Type.CREDIT:
+                    pass
+                stream.writer.write(channel_record(Type.FRAMES, channel, payload))
+                record_type, _, answer = await stream.receive()
+                if payload == frame:
+                    base_offset, _, _, code = ACK.unpack(answer)
+                    self.assertEqual((record_type, base_offset, code), (Type.ACK, 0, 0))
+                else:
+                    self.assertEqual((record_type, closed_error(answer).code), (Type.CLOSED, CORRUPT_MESSAGE))
+
+    async def new_partition(self, connection: Connection, topic: str) -> Partition:
+        self.millctl("topic", "create", topic, "--partitions=1")
+        return Partition((await connection.request(metadata_request([topic]))).metadata().topics[topic].id, 0)
 
     async def connected(self, shard: int = 0) -> Connection:
         host, _, port = self.broker.addresses["quic"].rpartition(":")
