@@ -11,9 +11,10 @@ mod supervisor;
 mod watchdog;
 
 pub use millrace_config::{
-    catalogue, checks, command_line, config, data_dir, logging, signals, tune,
+    catalogue, checks, command_line, config, data_dir, file_system, logging, signals, tune,
 };
 /// The wire encoding of replication messages.
+pub use millrace_operations::observe::workload;
 pub use millrace_shard::partition::replicas::translate as replica_messages;
 pub use millrace_shard::{metrics, peers, planted};
 

@@ -29,6 +29,7 @@ use millrace_operations::cluster_queries::{LagHistory, Redrives};
 use millrace_operations::coordinator;
 use millrace_operations::delays::Movers;
 use millrace_operations::mirror::{self, Mirrors};
+use millrace_operations::observe::workload::RequestRecorder;
 use millrace_operations::operations::bootstrap;
 use millrace_operations::operations::logins::Logins;
 use millrace_operations::operations::share_sessions::ShareSessionCount;
@@ -269,6 +270,7 @@ fn compose(
         stores: inputs.stores.for_shard(bucket),
         services: Services::new(vec![
             Box::new(kafka),
+            Box::new(RequestRecorder::default()),
             Box::new(NativeConnections::default()),
             Box::new(Logins::default()),
             Box::new(Queues::default()),

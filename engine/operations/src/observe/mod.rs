@@ -18,6 +18,8 @@
 //! | `/balance` | | the balancer's plan; not served over HTTP |
 //! | `/storage` | `topic` | data directories, stores and backlogs, or the directories of a topic's replicas |
 //! | `/sample` | | the counters that `millctl doctor` evaluates; not served over HTTP |
+//! | `/workload` | `shard` | the traffic of a shard, for `millrace-bench capture`; not served over HTTP |
+//! | `/batches` | `topic`, `partition`, `offset` | statistics of the batches at an offset; not served over HTTP |
 //! | `/settings` | | the settings that are not defaults; served by the native server, with DescribeConfigs |
 //! | `/console` | | the address of the console, preceded by `https://` if it uses TLS |
 //!
@@ -47,6 +49,7 @@ mod slow;
 mod storage;
 mod summary;
 mod traffic;
+pub mod workload;
 
 use std::rc::Rc;
 
@@ -137,6 +140,8 @@ pub(crate) async fn render_local_page(
             storage::respond(shard, &Query::parse(query, storage::KEYS)?, may_describe).await
         }
         "/sample" => sample::respond(shard, query, may_describe).await,
+        "/workload" => Box::pin(workload::traffic(shard, query, may_describe)).await,
+        "/batches" => Box::pin(workload::batches(shard, query, may_describe)).await,
         "/console" => Ok(text(console(shard).await?)),
         other => Err(PageError::Path(other.to_owned())),
     }

@@ -43,6 +43,7 @@ use millrace_kafka::{ApiKey, Request, Response};
 use millrace_model::ShardId;
 use millrace_net::TcpConnection;
 use millrace_net::task_watch::{Work, named};
+use millrace_operations::observe::workload::RequestRecorder;
 use millrace_runtime::sleep;
 use millrace_security::rules::PermissionCache;
 use millrace_security::sasl::Admission;
@@ -437,6 +438,8 @@ impl Connection {
             .borrow_mut()
             .stats
             .record_request(client_id, &request, received_at);
+        let recorder = self.shard.service::<RequestRecorder>();
+        recorder.record(&self.shard, &request, self.socket.peer(), received_at);
         let is_fetch = returns_records(header.api);
         if matches!(&request, Request::Fetch(fetch) if fetch::is_in_session(fetch)) {
             self.handoff.borrow_mut().has_session = true;
