@@ -16,8 +16,6 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 
-ROUND_TRIP = "quic.round_trip.1KiB"
-
 # Seconds that a run may take beyond what it measures: fill, warm-up, limits before and after.
 SLACK_SECONDS = 120
 
@@ -76,10 +74,6 @@ def item(report, name):
         if found["name"] == name:
             return found
     raise NotMeasured(f"the report has no limit {name}")
-
-
-def round_trip(report):
-    return item(report, ROUND_TRIP)["latency"]["p50_us"]
 
 
 def ack(report):

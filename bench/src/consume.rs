@@ -44,7 +44,7 @@ async fn consume_prefilled(target: &mut Target, load: &Load) -> Result<Measureme
         .iter()
         .map(|(partition_index, _)| ends[partition_index.0].0)
         .sum();
-    let (meter, probe) = (target.meter(load)?, target.probe());
+    let (meter, probe) = (target.meter(load)?, target.probe(load));
     let run = Run::start(
         load,
         Window::all(),

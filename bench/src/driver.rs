@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use millrace_engine::config::properties;
 
 use crate::options::{Load, Setting};
-use crate::yaml::Entries;
+use crate::yaml::{Entries, Node};
 
 const KEYS: [&str; 8] = [
     "name",
@@ -29,6 +29,9 @@ const KEYS: [&str; 8] = [
 const BATCH_SIZE: u64 = 16_384;
 const LINGER_MS: u32 = 5;
 
+/// The default of `auto.commit.interval.ms`.
+const AUTO_COMMIT_MS: u32 = 5_000;
+
 /// Sets the options of `load` that the command line does not have; `is_explicit` reports that for
 /// those with a default. Returns a note if any key is not honoured.
 ///
@@ -39,8 +42,8 @@ pub fn apply(
     load: &mut Load,
     is_explicit: &dyn Fn(&str) -> bool,
 ) -> Result<Option<String>, String> {
-    let ignored = Entries::read(path, &KEYS)
-        .and_then(|file| configure(&file, load, is_explicit))
+    let ignored = Node::read(path)
+        .and_then(|document| configure(&Entries::new(&document, &KEYS)?, load, is_explicit))
         .map_err(|reason| format!("{}: {reason}", path.display()))?;
     Ok((!ignored.is_empty())
         .then(|| format!("driver keys that are NOT honoured: {}", ignored.join(", "))))
@@ -48,7 +51,7 @@ pub fn apply(
 
 /// Returns the keys that are not honoured.
 fn configure(
-    file: &Entries,
+    file: &Entries<'_>,
     load: &mut Load,
     is_explicit: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<String>, String> {
@@ -92,7 +95,7 @@ fn configure(
     Ok(ignored)
 }
 
-fn set_topics(file: &Entries, load: &mut Load) -> Result<(), String> {
+fn set_topics(file: &Entries<'_>, load: &mut Load) -> Result<(), String> {
     load.replicas = load
         .replicas
         .or(file.get("replicationFactor", "a number from 1 to 255")?);
@@ -174,16 +177,20 @@ fn set_consumer(consumer: &mut Properties, load: &mut Load) -> Result<(), String
     if load.kafka.is_some() {
         load.fetch = load.fetch.or(consumer.number("max.partition.fetch.bytes")?);
     }
-    let interval = consumer
-        .number("auto.commit.interval.ms")?
-        .map(|ms: u32| Duration::from_millis(ms.into()));
-    load.application.commit_interval = load.application.commit_interval.or(interval);
     // Groups join before the first record is sent, so every policy starts at that record.
     consumer.0.remove("auto.offset.reset");
-    // Members always commit at an interval.
-    consumer.0.retain(|name, value| {
-        !(name == "enable.auto.commit" && value.eq_ignore_ascii_case("true"))
-    });
+    let auto_commit = consumer.0.get("enable.auto.commit");
+    let is_automatic = auto_commit.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    // Without automatic commits, that benchmark commits after each poll, as a workload does by
+    // default over the Kafka protocol.
+    if is_automatic || load.kafka.is_some() {
+        consumer.flag("enable.auto.commit")?;
+    }
+    if is_automatic || load.kafka.is_none() {
+        let interval = consumer.number("auto.commit.interval.ms")?;
+        let interval = Duration::from_millis(interval.unwrap_or(AUTO_COMMIT_MS).max(1).into());
+        load.application.commit_interval.get_or_insert(interval);
+    }
     Ok(())
 }
 
@@ -192,7 +199,7 @@ struct Properties(BTreeMap<String, String>);
 
 impl Properties {
     /// Reads blocks, of which the later override the earlier.
-    fn read(file: &Entries, blocks: &[&str]) -> Result<Self, String> {
+    fn read(file: &Entries<'_>, blocks: &[&str]) -> Result<Self, String> {
         let mut properties = BTreeMap::new();
         for block in blocks {
             let text: String = file.get(block, "text")?.unwrap_or_default();
@@ -299,6 +306,16 @@ commonConfig: |
             (load.access.tls, load.access.sasl_mechanism),
             (true, Some(Mechanism::Plain))
         );
+    }
+
+    #[test]
+    fn only_automatic_commits_have_an_interval() {
+        for (value, interval) in [("false", None), ("True", Some(Duration::from_secs(5)))] {
+            let mut load = load(&["e2e"]);
+            let text = format!("{FILE}  enable.auto.commit={value}");
+            assert_eq!(read(&text, &mut load), Ok(None));
+            assert_eq!(load.application.commit_interval, interval);
+        }
     }
 
     #[test]

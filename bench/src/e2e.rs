@@ -34,7 +34,7 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measurements,
     // The topics are empty, so the beginning is also the tail.
     let readers = read::open_all(target, &topics, load, StartFrom::Beginning).await?;
     let producers = produce::open(target, &topics, load, Stamping::PerBatch).await?;
-    let (meter, probe) = (target.meter(load)?, target.probe());
+    let (meter, probe) = (target.meter(load)?, target.probe(load));
     let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
     let (sender, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Inspection::for_stamps(load), &run.context, &finish);
@@ -59,7 +59,7 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measurements,
         .clock
         .now()
         .saturating_sub(run.context.window.from);
-    results.record_unconsumed(readers as u64, ran);
+    results.record_unconsumed(readers as f64, ran);
     let mut measured = run.end(results, |results| &results.acked).await;
     clean_up(target, &topics, &mut measured).await;
     Ok(measured)

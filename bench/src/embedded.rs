@@ -1,5 +1,7 @@
 //! Runs a broker inside the benchmark process.
 
+use std::net::SocketAddr;
+use std::num::NonZeroU8;
 use std::path::{Path, PathBuf};
 
 use millrace_client::Trust;
@@ -23,6 +25,14 @@ pub(crate) struct Embedded {
 impl Embedded {
     /// Starts the broker with its data directory under `scratch`, reusing any existing data.
     pub(crate) fn start(load: &Load, scratch: &Path) -> Result<Self, BenchError> {
+        Self::with_settings(load.shards, &load.broker_config, scratch)
+    }
+
+    pub(crate) fn with_settings(
+        shards: NonZeroU8,
+        settings: &[Setting],
+        scratch: &Path,
+    ) -> Result<Self, BenchError> {
         let rejected = |error: &dyn std::fmt::Display| BenchError::Embedded(error.to_string());
         let data_dir = scratch.join("data");
         let mut layers = Layers::default();
@@ -31,12 +41,12 @@ impl Embedded {
             ("quic", "127.0.0.1:0"),
             ("kafka", "none"),
             ("http", "none"),
-            ("cores", load.shards.to_string().as_str()),
+            ("cores", shards.to_string().as_str()),
             ("shard.pinned", "false"),
         ] {
             layers = layers.flag(key, value).map_err(|error| rejected(&error))?;
         }
-        for Setting { name, value } in &load.broker_config {
+        for Setting { name, value } in settings {
             let invalid = |reason: &dyn std::fmt::Display| {
                 BenchError::Options(format!("--broker-config: {reason}"))
             };
@@ -56,6 +66,11 @@ impl Embedded {
     pub(crate) fn endpoint(&self, load: &Load) -> Result<Endpoint, BenchError> {
         let trust = Trust::File(self.certificate.clone());
         Endpoint::quic(self.broker.quic().to_string(), trust, &load.access)
+    }
+
+    /// Returns the addresses for QUIC and for the Kafka protocol.
+    pub(crate) fn addresses(&self) -> (SocketAddr, Option<SocketAddr>) {
+        (self.broker.quic(), self.broker.kafka())
     }
 
     pub(crate) fn stop(self) -> Result<(), BenchError> {

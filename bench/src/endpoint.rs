@@ -58,13 +58,7 @@ impl Endpoint {
     }
 
     pub(crate) fn quic(brokers: String, trust: Trust, access: &Access) -> Result<Self, BenchError> {
-        let mut options = ConnectOptions::trusting(trust);
-        options.connect_timeout = CONNECT_TIMEOUT;
-        options.credentials = match &access.credentials {
-            Some(file) => Some(Credentials::from_file(file)?),
-            None => Credentials::from_environment()?,
-        };
-        Ok(Self::Quic(Box::new(Quic { brokers, options })))
+        Ok(Self::Quic(Box::new(Quic::new(brokers, trust, access)?)))
     }
 }
 
@@ -75,6 +69,20 @@ pub(crate) struct Quic {
 }
 
 impl Quic {
+    pub(crate) fn new(brokers: String, trust: Trust, access: &Access) -> Result<Self, BenchError> {
+        let mut options = ConnectOptions::trusting(trust);
+        options.connect_timeout = CONNECT_TIMEOUT;
+        options.credentials = match &access.credentials {
+            Some(file) => Some(Credentials::from_file(file)?),
+            None => Credentials::from_environment()?,
+        };
+        Ok(Self { brokers, options })
+    }
+
+    pub(crate) fn forget_credentials(&mut self) {
+        self.options.credentials = None;
+    }
+
     pub(crate) async fn connect(&self) -> Result<Client, ClientError> {
         Client::connect_to(&self.brokers, self.options.clone()).await
     }

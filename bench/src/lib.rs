@@ -13,12 +13,16 @@
 //! the benchmark against a server with known latencies.
 //!
 //! [`limits`] measures the limits of the machine itself, without a broker, and [`bottleneck`]
-//! compares a run with them.
+//! compares a run with them. [`suite`] measures a machine with a fixed set of loads.
+//!
+//! [`capture`] records the shape of a cluster's traffic, and [`replay`] describes it as a load.
 
 pub mod application;
 pub mod bottleneck;
 mod broker_settings;
+pub mod capture;
 mod cleanup;
+pub mod command_line;
 pub mod compare;
 pub mod consume;
 mod context;
@@ -29,6 +33,7 @@ mod endpoint;
 mod fill;
 pub mod flow;
 mod follow;
+mod headroom;
 pub mod hgrm;
 pub mod hlog;
 pub mod html;
@@ -43,15 +48,19 @@ mod pauses;
 mod payload;
 pub mod produce;
 mod progress;
+pub mod protocols;
 pub mod queue;
 pub mod ramp;
 mod read;
+pub mod replay;
 pub mod report;
+mod schedule;
 pub mod search;
 mod secret;
 pub mod shape;
 pub mod sink;
 pub mod stages;
+pub mod suite;
 pub mod sweep;
 mod target;
 pub mod transactions;

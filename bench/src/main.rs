@@ -14,16 +14,17 @@ use millrace_bench::compare::Experiment;
 use millrace_bench::interrupt::{self, unless_interrupted};
 use millrace_bench::limits::Limits;
 use millrace_bench::options::{
-    Compare, Kind, LimitsOptions, Load, Mode, Options, QueueLoad, RunOptions, Sink,
-    TransactionsOptions, WorkerOptions,
+    CaptureOptions, Compare, Kind, LimitsOptions, Load, Mode, Options, QueueLoad, RunOptions, Sink,
+    SuiteOptions, TransactionsOptions, WorkerOptions,
 };
 use millrace_bench::report::Report;
 use millrace_bench::sink::Delays;
+use millrace_bench::suite::SuiteReport;
 use millrace_bench::workers::Worker;
 use millrace_bench::workload::Workload;
 use millrace_bench::{
-    BenchError, application, consume, driver, e2e, hgrm, html, mixed, produce, queue, ramp, sink,
-    sweep, transactions,
+    BenchError, application, capture, command_line, consume, driver, e2e, hgrm, html, mixed,
+    produce, queue, ramp, sink, suite, sweep, transactions,
 };
 use millrace_engine::device_memory::DeviceMemory;
 
@@ -45,6 +46,9 @@ fn main() -> ExitCode {
         Mode::E2e(load) => run(Kind::E2e, &load),
         Mode::Mixed(load) => run(Kind::Mixed, &load),
         Mode::Run(options) => run_file(&options, matches),
+        Mode::Capture(options) => run_capture(&options),
+        Mode::Suite(options) => run_suite(&options),
+        Mode::SuiteBroker(options) => suite::serve(&options).map(|()| ExitCode::SUCCESS),
         Mode::Worker(options) => run_worker(&options),
         Mode::Transactions(options) => run_transactions(&options),
         Mode::Queue(options) => run_queue(&options),
@@ -111,6 +115,7 @@ fn repeat(kind: Kind, load: &Load, notes: &[String]) -> Result<ExitCode, BenchEr
         for _ in 0..load.repeat.map_or(1, u32::from) {
             let report = Report {
                 notes: notes.to_vec(),
+                command: Some(own_command()),
                 ..measure_with_limits(kind, load).await?
             };
             if output_report(load, &report)? != ExitCode::SUCCESS {
@@ -131,11 +136,14 @@ fn run_file(options: &RunOptions, matches: &ArgMatches) -> Result<ExitCode, Benc
         Some(path) => driver::apply(path, &mut load, &is_explicit).map_err(BenchError::Options)?,
         None => None,
     };
+    let mut workload =
+        Workload::read(&options.file, &load, &is_explicit).map_err(BenchError::Options)?;
+    runtime(Some(NonZeroUsize::MIN))?.block_on(workload.prepare_replay(options.dry_run))?;
     let Workload {
         kind,
         load,
         mut notes,
-    } = Workload::read(&options.file, &load, &is_explicit).map_err(BenchError::Options)?;
+    } = workload;
     notes.extend(driver_note);
     for note in &notes {
         eprintln!("millrace-bench: {note}");
@@ -153,6 +161,50 @@ fn run_file(options: &RunOptions, matches: &ArgMatches) -> Result<ExitCode, Benc
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn own_command() -> String {
+    let arguments = std::env::args_os().skip(1);
+    command_line::format(arguments.map(|it| it.to_string_lossy().into_owned()))
+}
+
+fn run_capture(options: &CaptureOptions) -> Result<ExitCode, BenchError> {
+    let running = unless_interrupted(capture::run(options));
+    let captured = runtime(Some(NonZeroUsize::MIN))?.block_on(running)?;
+    std::io::stdout().write_all(captured.to_string().as_bytes())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_suite(options: &SuiteOptions) -> Result<ExitCode, BenchError> {
+    let running = unless_interrupted(suite::run(options, own_command()));
+    let report = runtime(None)?.block_on(running)?;
+    let page = suite::page(std::slice::from_ref(&report));
+    let written = write_file(&options.html, |file| file.write_all(page.as_bytes()));
+    match options.json {
+        true => writeln!(std::io::stdout(), "{:#}", serde_json::json!(report))?,
+        false => write!(
+            std::io::stdout(),
+            "{}",
+            suite::text(std::slice::from_ref(&report))
+        )?,
+    }
+    if written {
+        eprintln!("millrace-bench: wrote {}", options.html.display());
+    }
+    Ok(ExitCode::from(u8::from(
+        !written || !report.failures.is_empty(),
+    )))
+}
+
+fn compare_suites(options: &Compare, reports: &[SuiteReport]) -> Result<ExitCode, BenchError> {
+    match options.json {
+        true => writeln!(std::io::stdout(), "{:#}", serde_json::json!(reports))?,
+        false => write!(std::io::stdout(), "{}", suite::text(reports))?,
+    }
+    let write = |path| write_file(path, |file| file.write_all(suite::page(reports).as_bytes()));
+    Ok(ExitCode::from(u8::from(
+        !options.html.as_deref().is_none_or(write),
+    )))
 }
 
 fn run_worker(options: &WorkerOptions) -> Result<ExitCode, BenchError> {
@@ -237,6 +289,9 @@ fn write_file(
 }
 
 fn compare(options: &Compare) -> Result<ExitCode, BenchError> {
+    if let Some(reports) = suite::read(options)? {
+        return compare_suites(options, &reports);
+    }
     let experiment = Experiment::new(options)?;
     let mut out = std::io::stdout().lock();
     match options.json {

@@ -437,7 +437,7 @@ impl ClientResults {
     ///
     /// Only the interval in which such a record was scheduled is known, so its latency is the time
     /// since the end of that interval.
-    pub(crate) fn record_unconsumed(&mut self, readers: u64, now: Duration) {
+    pub(crate) fn record_unconsumed(&mut self, readers: f64, now: Duration) {
         let lost = &self.lost;
         if lost.broken_at.is_some() || lost.unanswered + lost.unsent + lost.undelivered == 0 {
             return;
@@ -446,7 +446,8 @@ impl ClientResults {
         for (index, bucket) in (0..).zip(&scheduled.buckets) {
             let start = scheduled.width * index;
             let consumed = self.delivered.series.at(start).latencies.len();
-            let samples = (bucket.latencies.len() * readers).saturating_sub(consumed);
+            let expected = (bucket.latencies.len() as f64 * readers).round() as u64;
+            let samples = expected.saturating_sub(consumed);
             let waited = now.saturating_sub(start + scheduled.width);
             if samples > 0 && !waited.is_zero() {
                 self.delivered.record_overdue(start, waited, samples);
@@ -515,10 +516,10 @@ mod tests {
             let time = second * 1000 * MILLI;
             count(&mut results.delivered, time, 1, Some(MILLI));
         }
-        results.record_unconsumed(2, 9000 * MILLI);
+        results.record_unconsumed(2.0, 9000 * MILLI);
         assert_eq!(results.delivered.latencies.count(), 3, "nothing is lost");
         results.lost.undelivered = 5;
-        results.record_unconsumed(2, 9000 * MILLI);
+        results.record_unconsumed(2.0, 9000 * MILLI);
         let delivered = &results.delivered;
         assert_eq!((delivered.latencies.count(), delivered.records), (8, 3));
         let maxima = delivered.series.buckets().iter().filter_map(Bucket::max);

@@ -47,7 +47,7 @@ pub(crate) async fn run_clients(
     }
     let readers = read::open_all(target, &topics, load, from).await?;
     let producers = produce::open(target, &topics, load, Stamping::Once).await?;
-    let (meter, probe) = (target.meter(load)?, target.probe());
+    let (meter, probe) = (target.meter(load)?, target.probe(load));
     let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
     let (sender, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Inspection::Count, &run.context, &finish);

@@ -3,6 +3,7 @@
 
 mod application;
 mod check;
+mod tools;
 mod values;
 
 use std::collections::BTreeMap;
@@ -15,10 +16,13 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 
+use crate::application::ProducerSettings;
 pub use application::{Access, Application, Keys, Mechanism, WorkerOptions};
 pub(crate) use check::MAX_TOTAL_PARTITIONS;
+pub use tools::{CaptureOptions, SuiteBrokerOptions, SuiteOptions};
+use values::broker;
 pub use values::{Bound, Brokers, Connections, Payload, Percent, Rate, Setting, SizeRange, Stall};
-use values::{broker, bytes, duration};
+pub(crate) use values::{bytes, duration};
 
 /// Default measurement time of a run.
 const DURATION: Duration = Duration::from_secs(10);
@@ -43,6 +47,16 @@ const APPLICATION_IN_FLIGHT: usize = 5;
 
 /// Length of the scheduled-time stamp at the start of each value in `e2e`.
 pub(crate) const STAMP_LEN: usize = 8;
+
+/// The entries of a load's description that differ between the topics of a captured workload.
+const PER_TOPIC: [&str; 6] = [
+    "acks",
+    "compression",
+    "payload",
+    "idempotent",
+    "linger",
+    "bytes in a batch",
+];
 
 /// The mode of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,8 +105,15 @@ pub enum Mode {
     E2e(Load),
     /// Run producers and consumers concurrently, at full speed or at a set rate, and report both.
     Mixed(Load),
-    /// Run a workload file in the format of the OpenMessaging Benchmark.
+    /// Run a workload file from `capture`, or one of the OpenMessaging Benchmark.
     Run(RunOptions),
+    /// Record the shape of a cluster's traffic, without keys or values, and print it as a workload file.
+    Capture(CaptureOptions),
+    /// Measure this machine, or any Kafka broker, with a fixed set of loads, and write one HTML page.
+    Suite(SuiteOptions),
+    /// Run the suite's broker until standard input ends.
+    #[command(hide = true)]
+    SuiteBroker(SuiteBrokerOptions),
     /// Run clients for another `millrace-bench` that names this process in `--workers`.
     Worker(WorkerOptions),
     /// Measure the cost of transactions by running a producer alternately with and without them.
@@ -207,8 +228,8 @@ pub struct LimitsArgs {
 /// Options of the `compare` mode.
 #[derive(Clone, Debug, Args)]
 pub struct Compare {
-    /// Files written by `--json`, each with one or more runs. The first is the baseline. Use
-    /// `LABEL=FILE` to relabel one.
+    /// Files written by `--json`, each with one or more runs, or pages of `suite`. The first is the
+    /// baseline. Use `LABEL=FILE` to relabel one.
     #[arg(required_unless_present = "load", conflicts_with_all = ["load", "baseline", "candidate", "repeat", "save"])]
     pub reports: Vec<String>,
     /// The load to run instead of reading files, such as `produce --rate 5000`.
@@ -257,8 +278,8 @@ pub struct Load {
         value_parser = broker
     )]
     pub named_broker: Option<Brokers>,
-    /// Addresses of any running brokers, to be used over the Kafka protocol. Takes precedence over
-    /// `--broker`.
+    /// Addresses of any running brokers, to be used over the Kafka protocol. With `--broker` as
+    /// well, QUIC only reads the brokers' stages.
     #[arg(
         long,
         value_name = "HOST:PORT,...",
@@ -623,10 +644,18 @@ impl Load {
         if !settings.is_empty() {
             options.push(("topic settings", settings.join(", ")));
         }
+        // Raw clients have no default for either.
+        let defaults = self
+            .application
+            .is_used()
+            .then(|| ProducerSettings::of(self, 1));
+        let default_bytes = defaults.as_ref().and_then(|it| it.encoded_batch_bytes);
+        let batch_bytes = self.batch_bytes.or(default_bytes.map(|it| it as u64));
+        let linger = self.linger.or(defaults.map(|it| it.linger));
         let optional = [
             (
                 "bytes in a batch",
-                self.batch_bytes.map(|value| value.to_string()),
+                batch_bytes.map(|value| value.to_string()),
             ),
             (
                 "client threads",
@@ -637,7 +666,7 @@ impl Load {
                 (self.kafka.is_some() && self.access.uses_tls()).then(|| "true".to_owned()),
             ),
             ("replicas", self.replicas.map(|value| value.to_string())),
-            ("linger", self.linger.map(|value| format!("{value:?}"))),
+            ("linger", linger.map(|value| format!("{value:?}"))),
             (
                 "connections",
                 self.connections.map(|value| value.to_string()),
@@ -660,7 +689,12 @@ impl Load {
             .into_iter()
             .chain(self.application.describe())
             .filter_map(|(name, value)| Some((name, value?)));
-        let options = options.into_iter().chain(optional);
+        options.extend(optional);
+        if let Some(captured) = &self.application.captured {
+            options.retain(|(name, _)| !PER_TOPIC.contains(name));
+            options.extend(captured.describe());
+        }
+        let options = options.into_iter();
         let owned = options.map(|(name, value)| (name.to_owned(), value));
         owned.collect()
     }
@@ -687,7 +721,7 @@ pub enum AcksOption {
 }
 
 /// The compression codec for batches.
-#[derive(Clone, Copy, Debug, ValueEnum, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum CompressionOption {
     /// No compression.
     None,

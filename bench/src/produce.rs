@@ -36,7 +36,7 @@ pub async fn run(load: &Load) -> Result<Measurements, BenchError> {
 pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measurements, BenchError> {
     let topics = target.topics(load).await?;
     let producers = open(target, &topics, load, Stamping::Once).await?;
-    let (meter, probe) = (target.meter(load)?, target.probe());
+    let (meter, probe) = (target.meter(load)?, target.probe(load));
     let run = Run::start(load, Window::new(load), goal(load), meter, probe);
     let results = join_clients(start(producers, &run.context)).await;
     let mut measured = run.end(results, |results| &results.acked).await;

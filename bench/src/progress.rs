@@ -166,7 +166,7 @@ pub(crate) fn fill_bar(bytes: u64) -> ProgressBar {
     )
 }
 
-fn bar(total: u64, template: &str) -> ProgressBar {
+pub(crate) fn bar(total: u64, template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("the template is well formed");
     ProgressBar::new(total).with_style(style)
 }

@@ -22,6 +22,7 @@ const MAX_STEPS: usize = 48;
 #[derive(Clone, Copy, Debug)]
 pub struct Search {
     rate: u32,
+    lowest: u32,
     attempts: u32,
     steps: usize,
     highest_passed: Option<u32>,
@@ -34,11 +35,18 @@ impl Search {
     pub fn new(first: NonZeroU32) -> Self {
         Self {
             rate: first.get(),
+            lowest: 1,
             attempts: 0,
             steps: 0,
             highest_passed: None,
             lowest_failed: None,
         }
+    }
+
+    /// Makes the search give up below `lowest`.
+    #[must_use]
+    pub fn down_to(self, lowest: u32) -> Self {
+        Self { lowest, ..self }
     }
 
     /// Returns the next rate to try, or `None` when the search is over.
@@ -51,7 +59,7 @@ impl Search {
                     f64::from(failed) <= f64::from(passed) * CONVERGENCE_FACTOR
                         || failed - passed <= 1
                 });
-        let is_done = has_converged || self.steps >= MAX_STEPS;
+        let is_done = has_converged || self.steps >= MAX_STEPS || self.rate < self.lowest;
         NonZeroU32::new(self.rate).filter(|_| !is_done)
     }
 
@@ -109,6 +117,15 @@ pub struct Ramp {
     pub steps: Vec<Step>,
     /// The highest rate that met the bound.
     pub highest: Option<u32>,
+    /// In a replay, that rate divided by the captured rate.
+    #[serde(default)]
+    pub headroom: Option<f64>,
+    /// What limited the rates above it, such as `the disk of broker 2`.
+    #[serde(default)]
+    pub limit: Option<String>,
+    /// The result in one sentence.
+    #[serde(default)]
+    pub conclusion: Option<String>,
 }
 
 impl Step {

@@ -6,7 +6,8 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use millrace_client::Client;
-use millrace_latency::{Counts, Document, Stage, Summary, VERSION};
+use millrace_doctor::{Diagnosis, Samples, diagnose};
+use millrace_latency::{Counts, Document, Stage, Summary, VERSION, sample};
 use serde::{Deserialize, Serialize};
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -18,8 +19,12 @@ const ODDS_GROWTH: f64 = 1.1;
 /// Timeout for reading the histograms, in case the broker has died.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The histograms of each broker, or `None` for one that did not respond.
-type Readings = BTreeMap<i64, Option<Document>>;
+/// The state of the brokers at one time.
+struct Readings {
+    /// The histograms of each broker, or `None` for one that did not respond.
+    histograms: BTreeMap<i64, Option<Document>>,
+    samples: Samples,
+}
 
 /// The merged histograms of a measurement.
 #[derive(Debug)]
@@ -27,40 +32,49 @@ pub struct ClusterStages {
     pub(crate) document: Document,
     pub(crate) covered: Vec<i64>,
     pub(crate) missing: Vec<i64>,
+    /// The doctor's findings, in a ramp.
+    pub(crate) diagnosis: Option<Diagnosis>,
 }
 
 /// Reads a cluster's histograms. Other brokers and older versions provide none.
 #[derive(Clone, Debug)]
-pub(crate) struct Probe(Option<Client>);
+pub(crate) struct Probe {
+    pub(crate) client: Option<Client>,
+    /// Whether to read the doctor's samples too.
+    pub(crate) diagnoses: bool,
+}
 
 impl Probe {
-    /// Creates a probe that uses `client`, if there is one.
-    pub(crate) fn new(client: Option<Client>) -> Self {
-        Self(client)
-    }
-
     /// Reads each broker separately, so that one that fails or restarts can be left out exactly.
     async fn read(&self) -> Option<Readings> {
-        let client = self.0.as_ref()?;
+        let client = self.client.as_ref()?;
         let metadata = tokio::time::timeout(RESPONSE_TIMEOUT, client.metadata(Some(&[]))).await;
-        let mut readings = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for broker in metadata.ok()?.ok()?.brokers {
-            let client = client.clone();
-            readings.spawn(async move {
-                let json = tokio::time::timeout(
-                    RESPONSE_TIMEOUT,
-                    client.observe_at(broker.id, "/hist?format=json"),
-                )
-                .await;
-                let json = json.ok().and_then(Result::ok).unwrap_or_default();
-                let document = serde_json::from_str::<Document>(&json).ok();
-                (
-                    i64::from(broker.id.0),
-                    document.filter(|document| document.version == VERSION),
-                )
+            let (client, diagnoses) = (client.clone(), self.diagnoses);
+            tasks.spawn(async move {
+                let page = async |path: &'static str| {
+                    let json = client.observe_at(broker.id, path);
+                    let json = tokio::time::timeout(RESPONSE_TIMEOUT, json).await;
+                    json.ok().and_then(Result::ok).unwrap_or_default()
+                };
+                let document = serde_json::from_str::<Document>(&page("/hist?format=json").await);
+                let sample = match diagnoses {
+                    true => serde_json::from_str(&page(sample::PATH).await).ok(),
+                    false => None,
+                };
+                (broker.id.0, document.ok(), sample)
             });
         }
-        Some(readings.join_all().await.into_iter().collect())
+        let (mut histograms, mut samples) = (BTreeMap::new(), Samples::new());
+        for (broker, document, sample) in tasks.join_all().await {
+            histograms.insert(broker.into(), document.filter(|it| it.version == VERSION));
+            samples.insert(broker, sample.ok_or_else(String::new));
+        }
+        Some(Readings {
+            histograms,
+            samples,
+        })
     }
 
     /// Takes a baseline reading at `from`. [`Observation::end`] returns the difference.
@@ -88,7 +102,9 @@ impl Observation {
     pub(crate) async fn end(self) -> Option<ClusterStages> {
         let (before, read_at) = self.before.await.ok()??;
         let elapsed = read_at.elapsed().as_secs_f64();
-        let mut now = self.probe.read().await?;
+        let now = self.probe.read().await?;
+        let diagnosis = (self.probe.diagnoses).then(|| diagnose(&before.samples, &now.samples));
+        let (before, mut now) = (before.histograms, now.histograms);
         for broker in before.keys() {
             now.entry(*broker).or_default();
         }
@@ -96,6 +112,7 @@ impl Observation {
             document: Document::default(),
             covered: Vec::new(),
             missing: Vec::new(),
+            diagnosis,
         };
         for (broker, now) in now {
             match (now, before.get(&broker)) {

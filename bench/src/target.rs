@@ -7,17 +7,17 @@ use std::time::Duration;
 use millrace_client::{Acks, Client, ErrorCode, OffsetSpec};
 use millrace_model::{LogId, Offset, PartitionId, TopicId};
 
-use crate::BenchError;
 use crate::broker_settings::{self, BrokerSettings};
 use crate::embedded::{DIRECTORY_SETTINGS, Embedded};
 use crate::endpoint::{Address, Endpoint};
 use crate::follow::{self, FollowingFrames};
 use crate::kafka::Cluster;
-use crate::options::{AcksOption, Connections, Load, StartFrom};
+use crate::options::{AcksOption, Connections, Load, Setting, StartFrom};
 use crate::payload::{BatchFactory, Pool, WireFormat};
 use crate::stages::Probe;
 use crate::transport::{Acknowledgements, BatchReceiver, BatchSender};
 use crate::usage::{BrokerProcess, Meter};
+use crate::{BenchError, protocols};
 
 /// Timeout for a request after the run, in case the broker has died.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,6 +27,8 @@ pub(crate) struct Target {
     endpoint: Endpoint,
     broker: BrokerClients,
     embedded: Option<Embedded>,
+    /// Reads the stages of a Millrace cluster that is loaded over the Kafka protocol.
+    observer: Option<Client>,
     scratch: tempfile::TempDir,
 }
 
@@ -136,8 +138,13 @@ impl Target {
                 (broker.endpoint(load)?, Some(broker))
             }
         };
+        let observer = match &endpoint {
+            Endpoint::Kafka(cluster) => protocols::observer(cluster, load, scratch.path()).await,
+            Endpoint::Quic(_) => None,
+        };
         Ok(Self {
             broker: BrokerClients::connect(&endpoint, load).await?,
+            observer,
             endpoint,
             embedded,
             scratch,
@@ -195,9 +202,17 @@ impl Target {
     }
 
     async fn create(&self, load: &Load, topics: &mut BenchTopics) -> Result<(), BenchError> {
-        let (partitions, replicas) = (load.partitions.get(), load.replicas);
-        let settings = load.topic_settings();
-        for _ in 0..load.topics.get() {
+        let captured = load.application.captured.as_ref().map(|it| &it.topics);
+        for index in 0..captured.map_or(load.topics.get() as usize, Vec::len) {
+            let shape = captured.map(|topics| &topics[index]);
+            let partitions = shape.map_or(load.partitions, |it| it.partitions).get();
+            let replicas = load.replicas.or(shape.and_then(|it| it.replicas));
+            let mut settings = load.topic_settings();
+            for Setting { name, value } in shape.iter().flat_map(|it| &it.config) {
+                if settings.iter().all(|(existing, _)| existing != name) {
+                    settings.push((name, value));
+                }
+            }
             if crate::interrupt::is_signalled() {
                 return Err(BenchError::Interrupted);
             }
@@ -312,13 +327,16 @@ impl Target {
         Ok(Meter::new(process)?)
     }
 
-    /// Returns a probe for the broker's histograms, which are not available over the Kafka
-    /// protocol.
-    pub(crate) fn probe(&self) -> Probe {
-        Probe::new(match &self.broker {
+    /// Returns a probe for the brokers' histograms and, in a ramp, for their bottlenecks.
+    pub(crate) fn probe(&self, load: &Load) -> Probe {
+        let client = match &self.broker {
             BrokerClients::Quic(clients) => clients.first().cloned(),
-            BrokerClients::Kafka(_) => None,
-        })
+            BrokerClients::Kafka(_) => self.observer.clone(),
+        };
+        Probe {
+            client,
+            diagnoses: load.ramp.is_some(),
+        }
     }
 
     /// Returns a native-protocol client.
@@ -456,6 +474,7 @@ impl Target {
         if let BrokerClients::Quic(clients) = self.broker {
             close_clients(clients).await;
         }
+        close_clients(self.observer.into_iter().collect()).await;
         match self.embedded {
             Some(embedded) => embedded.stop(),
             None => Ok(()),

@@ -48,6 +48,9 @@ struct Reading {
 pub struct Usage {
     /// Wall time between the two readings, in seconds.
     pub seconds: f64,
+    /// The CPUs of the machine, which the times of other processes and of the host refer to.
+    #[serde(default)]
+    pub cpus: usize,
     /// The broker's usage, if it runs on this machine. An embedded broker's includes the load
     /// generator.
     pub broker: Option<BrokerUsage>,
@@ -264,6 +267,7 @@ fn usage(before: &Reading, after: &Reading) -> Usage {
     let busy = seconds(before.machine.busy, after.machine.busy);
     Usage {
         seconds: (after.at - before.at).as_secs_f64(),
+        cpus: after.machine.cpus,
         broker,
         load_cpu_seconds: load,
         other_cpu_seconds: (busy - benchmark_cpu_seconds).max(0.0),
@@ -313,6 +317,7 @@ impl std::iter::Sum for Process {
 /// CPU time of the whole machine since it booted.
 #[derive(Clone, Copy, Debug)]
 struct Machine {
+    cpus: usize,
     busy: Duration,
     stolen: Duration,
 }
@@ -351,6 +356,7 @@ fn machine_cpu(stat: &str) -> Option<Machine> {
         return None;
     };
     Some(Machine {
+        cpus: stat.lines().filter(|line| line.starts_with("cpu")).count() - 1,
         busy: TICK.mul_f64(user + nice + system + irq + softirq),
         stolen: TICK.mul_f64(stolen),
     })
@@ -474,6 +480,7 @@ mod tests {
             broker: Some(process(broker)),
             own_process: process(this),
             machine: Machine {
+                cpus: 2,
                 busy: Duration::from_secs(busy),
                 stolen: Duration::ZERO,
             },

@@ -1,4 +1,5 @@
-//! Workload files in the format of the OpenMessaging Benchmark: one YAML mapping of scalars.
+//! Workload files in the format of the OpenMessaging Benchmark, which is one YAML mapping of
+//! scalars. A file whose `topics` is a list is a [captured workload](crate::replay) instead.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::Path;
@@ -8,7 +9,9 @@ use crate::options::{
     CompressionOption, Keys, Kind, Load, MAX_TOTAL_PARTITIONS, Payload, Rate, SizeRange,
 };
 use crate::payload::MAX_FILE_LEN;
-use crate::yaml::Entries;
+use crate::replay::Captured;
+use crate::yaml::{Entries, Node};
+use crate::{BenchError, protocols};
 
 const KEYS: [&str; 17] = [
     "name",
@@ -60,7 +63,14 @@ impl Workload {
             load: load.clone(),
             notes: Vec::new(),
         };
-        let applied = Entries::read(path, &KEYS).and_then(|file| {
+        let applied = Node::read(path).and_then(|document| {
+            if document.has_collection("topics") {
+                let captured = Captured::parse(&document)?;
+                workload.kind = captured.apply(&mut workload.load, is_explicit)?;
+                // The options are checked when the protocol is known.
+                return Ok(());
+            }
+            let file = Entries::new(&document, &KEYS)?;
             workload.set_clients(&file, is_explicit)?;
             workload.set_time(&file)?;
             workload.set_keys(&file)?;
@@ -73,9 +83,24 @@ impl Workload {
         Ok(workload)
     }
 
+    /// Selects the protocol of a captured workload, unless the run is dry, and checks its options.
+    ///
+    /// # Errors
+    /// The cluster has no suitable listener, or the options conflict.
+    pub async fn prepare_replay(&mut self, is_dry_run: bool) -> Result<(), BenchError> {
+        let Some(captured) = self.load.application.captured.clone() else {
+            return Ok(());
+        };
+        if !is_dry_run {
+            protocols::select_for_replay(&mut self.load).await?;
+            self.notes.extend(captured.caveats(&self.load));
+        }
+        self.load.check(self.kind).map_err(BenchError::Options)
+    }
+
     fn set_clients(
         &mut self,
-        file: &Entries,
+        file: &Entries<'_>,
         is_explicit: &dyn Fn(&str) -> bool,
     ) -> Result<(), String> {
         let load = &mut self.load;
@@ -122,6 +147,11 @@ impl Workload {
         if !is_explicit("commit_interval") && self.kind == Kind::Produce {
             load.application.commit_interval = None;
         }
+        if self.kind == Kind::E2e && load.kafka.is_some() {
+            // That benchmark's Kafka consumers commit after each poll.
+            let interval = &mut load.application.commit_interval;
+            interval.get_or_insert(Duration::ZERO);
+        }
         if load.total_partitions() > MAX_TOTAL_PARTITIONS {
             return Err(format!(
                 "topics and partitionsPerTopic amount to {} partitions, and the limit is {MAX_TOTAL_PARTITIONS}: lower --topics or --partitions",
@@ -131,7 +161,7 @@ impl Workload {
         Ok(())
     }
 
-    fn set_time(&mut self, file: &Entries) -> Result<(), String> {
+    fn set_time(&mut self, file: &Entries<'_>) -> Result<(), String> {
         let load = &mut self.load;
         let minutes = |key| {
             file.number(key, 1e6)
@@ -177,7 +207,7 @@ impl Workload {
         Ok(())
     }
 
-    fn set_keys(&mut self, file: &Entries) -> Result<(), String> {
+    fn set_keys(&mut self, file: &Entries<'_>) -> Result<(), String> {
         let keys = match file.get::<String>("keyDistributor", "text")?.as_deref() {
             None | Some("NO_KEY") => None,
             Some("KEY_ROUND_ROBIN") => Some(Keys::RoundRobin),
@@ -192,7 +222,7 @@ impl Workload {
         Ok(())
     }
 
-    fn set_payload(&mut self, file: &Entries, path: &Path) -> Result<(), String> {
+    fn set_payload(&mut self, file: &Entries<'_>, path: &Path) -> Result<(), String> {
         let size = self.load.record_size.to;
         if file.flag("useRandomizedPayloads")? {
             let values = file

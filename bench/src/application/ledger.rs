@@ -49,6 +49,7 @@ pub(super) struct Account {
     pub(super) results: ClientResults,
     pub(super) events: Events,
     pub(super) status: Status,
+    expected: u64,
 }
 
 impl Ledger {
@@ -176,7 +177,7 @@ impl Ledger {
         let results = &mut self.account(producer).results;
         results.lost.unsent += records;
         results.acked.record_overdue(
-            due - self.plan.window.from,
+            due.saturating_sub(self.plan.window.from),
             now.saturating_sub(due),
             records,
         );
@@ -194,7 +195,7 @@ impl Ledger {
             sum.add(&account.status);
             account.status.slowest = Duration::ZERO;
         }
-        if self.plan.producers == 0 {
+        if self.plan.producers.is_empty() {
             sum.positions = self.positions();
         }
         sum
@@ -209,6 +210,7 @@ impl Ledger {
             let account = self.account(index);
             outcome.tally.merge(&account.results);
             outcome.events.add(&account.events);
+            outcome.expected += account.expected;
         }
         outcome
     }
@@ -265,8 +267,12 @@ impl Pending {
     pub(super) fn acknowledge(mut self, now: Duration) {
         let (plan, from) = (&self.ledger.plan, self.ledger.plan.window.from);
         let is_in_window = (from..self.ledger.end()).contains(&now);
+        let topic = plan.topic(self.producer);
         let Account {
-            results, status, ..
+            results,
+            status,
+            expected,
+            ..
         } = &mut *self.ledger.account(self.producer);
         for ScheduledGroup {
             send_delay,
@@ -277,11 +283,14 @@ impl Pending {
         {
             results.acked.arrived += if is_in_window { records } else { 0 };
             status.all_acked += records;
+            status.all_expected += records * topic.readers;
             if let Some(time) = now.checked_sub(from) {
                 results.acked.complete(time, records, bytes);
             }
             if let Some(time) = due.checked_sub(from) {
-                let latency = (plan.acks != AcksOption::None).then(|| now.saturating_sub(due));
+                *expected += records * topic.readers;
+                let latency =
+                    (topic.producers.acks != AcksOption::None).then(|| now.saturating_sub(due));
                 if plan.rate.is_some() {
                     results.send_delay.record_n(send_delay, records);
                 }
@@ -313,12 +322,22 @@ impl Drop for Pending {
 pub(super) struct Member {
     pub(super) ledger: Arc<Ledger>,
     /// The index among the members of all groups.
-    pub(super) index: usize,
+    index: usize,
+    group: usize,
 }
 
 impl Member {
+    pub(super) fn new(ledger: &Arc<Ledger>, index: usize) -> Self {
+        let groups = &ledger.plan.groups;
+        Self {
+            ledger: Arc::clone(ledger),
+            index,
+            group: groups.partition_point(|group| group.members.end <= index),
+        }
+    }
+
     pub(super) fn group(&self) -> usize {
-        self.index / self.ledger.plan.members
+        self.group
     }
 
     pub(super) fn account(&self) -> MutexGuard<'_, Account> {
@@ -330,7 +349,7 @@ impl Member {
         let plan = &self.ledger.plan;
         let interval = plan
             .rebalance_every
-            .filter(|_| self.index.is_multiple_of(plan.members));
+            .filter(|_| self.index == plan.groups[self.group].members.start);
         let rebalance = async {
             self.ledger.started().await;
             tokio::time::sleep(interval.unwrap_or(Duration::MAX)).await;
@@ -375,6 +394,7 @@ impl Member {
             results,
             events,
             status,
+            ..
         } = &mut *self.account();
         let previous_position = self.record_position(partition, next);
         let (mut completed, mut bytes) = (0, 0);
@@ -383,7 +403,7 @@ impl Member {
             let due = stamp_of(value).filter(|_| is_own);
             if offset < previous_position {
                 events.redelivered += u64::from(due.unwrap_or(now) >= plan.window.from);
-            } else if is_own || plan.producers == 0 {
+            } else if is_own || plan.producers.is_empty() {
                 status.all_delivered += 1;
                 completed += 1;
                 bytes += value.len() as u64;

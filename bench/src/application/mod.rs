@@ -4,6 +4,7 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `plan` | the load, as it is sent to a worker |
+//! | `settings` | the settings of a topic's producers and of a group |
 //! | `source` | the schedule, keys and values of a producer's records |
 //! | `ledger` | the accounting of every record |
 //! | `kafka`, `native` | the clients of each protocol |
@@ -20,6 +21,7 @@ mod native;
 pub(crate) mod node;
 mod phases;
 mod plan;
+mod settings;
 mod source;
 mod timer;
 
@@ -27,8 +29,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub use activity::{Activity, Backlog, Events, WorkerReport};
+pub(crate) use node::STILL_WAITING;
 pub(crate) use plan::Plan;
-pub(crate) use source::{MARK_LEN, MAX_VALUE_LEN, MAX_ZIPF_KEYS};
+pub(crate) use settings::{Commits, FetchWait, ProducerSettings};
+pub(crate) use source::{MARK_LEN, MAX_VALUE_LEN, MAX_ZIPF_KEYS, mark};
 
 use self::fleet::Fleet;
 use self::node::{Control, Outcome};
@@ -144,7 +148,7 @@ impl Run<'_> {
 
         let (clock, mut window) = (fleet.start().await?, plan.window);
         let from = clock.at(window.from);
-        let (metering, observation) = (meter.start(from), target.probe().start(from));
+        let (metering, observation) = (meter.start(from), target.probe(load).start(from));
         let live = Arc::new(LiveCounters::default());
         let progress = Progress::start(
             clock,
@@ -157,7 +161,7 @@ impl Run<'_> {
         while !phases.is_finished() {
             tokio::time::sleep(POLL_INTERVAL).await;
             let status = fleet.poll(phases.control).await;
-            live.set(status.acked, status.delivered, status.lag(plan.groups));
+            live.set(status.acked, status.delivered, status.lag());
             live.record_latency(status.slowest);
             if interrupt::is_signalled() {
                 phases.stop(clock.now(), "interrupted before the end of the run");
@@ -185,7 +189,7 @@ impl Run<'_> {
             events,
             ..
         } = outcome;
-        results.record_unconsumed(plan.groups as u64, ran);
+        results.record_unconsumed(plan.readers(), ran);
         self.check_brokers(&brokers, &mut results).await;
         phases
             .failure
@@ -196,7 +200,7 @@ impl Run<'_> {
             Usage::default()
         });
         window.to = phases.control.end.map(|end| end.max(window.from));
-        let wall = window.wall(if plan.producers == 0 {
+        let wall = window.wall(if plan.producers.is_empty() {
             results.delivered.until
         } else {
             results.acked.until
@@ -227,7 +231,7 @@ impl Run<'_> {
             if let Some(failure) = status.failure {
                 return Err(BenchError::Run(failure));
             }
-            if self.plan.producers == 0 || status.membership == self.plan.full_membership() {
+            if self.plan.producers.is_empty() || status.membership == self.plan.full_membership() {
                 return Ok(());
             }
             if interrupt::is_signalled() {
@@ -246,8 +250,7 @@ impl Run<'_> {
     /// group has read to the end of every partition.
     async fn classify_unconsumed(&self, outcome: &mut Outcome) {
         let (plan, results) = (self.plan, &mut outcome.tally);
-        let unconsumed =
-            (results.acked.records * plan.groups as u64).saturating_sub(results.delivered.records);
+        let unconsumed = outcome.expected.saturating_sub(results.delivered.records);
         if unconsumed == 0 {
             return;
         }
@@ -258,8 +261,8 @@ impl Run<'_> {
                 read.iter().zip(&ends[topic]).all(|(read, end)| read >= end)
             })
         });
-        let is_guaranteed =
-            plan.acks != AcksOption::None && (plan.transaction.is_none() || outcome.is_complete);
+        let is_guaranteed = (plan.topics.iter()).all(|it| it.producers.acks != AcksOption::None)
+            && (plan.transaction().is_none() || outcome.is_complete);
         match is_read && is_guaranteed {
             true => results.lost.missing = unconsumed,
             false => results.lost.undelivered = unconsumed,

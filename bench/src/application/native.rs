@@ -53,18 +53,18 @@ impl Producer {
         index: usize,
     ) -> Result<Self, BenchError> {
         let (plan, client) = (&ledger.plan, quic.connect().await?);
-        let partitions = plan.topic(index).starts.len();
+        let (partitions, settings) = (plan.topic(index).starts.len(), &plan.topic(index).producers);
         let records = ProducerOptions {
-            acks: plan.acks.into(),
-            compression: plan.compression.into(),
-            linger: plan.linger,
-            batch_bytes: plan.batch_bytes,
+            acks: settings.acks.into(),
+            compression: settings.compression.into(),
+            linger: settings.linger,
+            batch_bytes: settings.batch_bytes,
             max_in_flight: plan.in_flight,
-            buffer_bytes: plan.buffer_bytes(partitions),
-            idempotent: plan.idempotent,
+            buffer_bytes: plan.buffer_bytes(index),
+            idempotent: settings.idempotent,
             ..ProducerOptions::new(&plan.topic(index).name)
         };
-        let writer = match plan.transaction {
+        let writer = match settings.transaction {
             None => Writer::Plain(client.producer(records).await?),
             Some(length) => {
                 let mut options = TransactionalOptions::new(plan.name(index));
@@ -185,8 +185,8 @@ impl Deliveries {
 pub(super) async fn consume(quic: &Quic, member: &Member) -> Result<(), BenchError> {
     let (plan, group) = (&member.ledger.plan, member.group());
     let mut options = GroupOptions::new(plan.name(group))
-        .topic(&plan.topic(group).name)
-        .commit(CommitMode::Every(plan.commit_interval));
+        .topic(&plan.topic_of_group(group).name)
+        .commit(CommitMode::Every(plan.groups[group].commits.interval()));
     options.listener = Some(Box::new(member.assign(0)));
     options.rebalance_timeout = MAX_POLL_INTERVAL;
     let client = quic.connect().await?;

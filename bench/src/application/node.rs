@@ -18,6 +18,10 @@ use crate::window::Clock;
 /// Timeout for the members to commit and leave their groups.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The error of a run that ended while the broker was overloaded or unavailable.
+pub(crate) const STILL_WAITING: &str =
+    "producers were still waiting for the broker when the run ended";
+
 /// Selects every `nodes`-th client, starting at `node`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Share {
@@ -61,6 +65,8 @@ pub(crate) struct Status {
     /// Records including the warm-up.
     pub(super) all_acked: u64,
     pub(super) all_delivered: u64,
+    /// The deliveries that all acknowledged records lead to.
+    pub(super) all_expected: u64,
     /// The highest acknowledgement latency since the previous status.
     pub(super) slowest: Duration,
     /// Producers that have not ended.
@@ -78,6 +84,7 @@ impl Status {
         self.delivered += other.delivered;
         self.all_acked += other.all_acked;
         self.all_delivered += other.all_delivered;
+        self.all_expected += other.all_expected;
         self.slowest = self.slowest.max(other.slowest);
         self.producers += other.producers;
         self.membership.add(&other.membership);
@@ -86,8 +93,8 @@ impl Status {
     }
 
     /// Returns the lag of all groups together, in records.
-    pub(super) fn lag(&self, groups: usize) -> u64 {
-        (self.all_acked * groups as u64).saturating_sub(self.all_delivered)
+    pub(super) fn lag(&self) -> u64 {
+        self.all_expected.saturating_sub(self.all_delivered)
     }
 }
 
@@ -96,6 +103,8 @@ impl Status {
 pub(crate) struct Outcome {
     pub(super) tally: ClientResults,
     pub(super) events: Events,
+    /// The deliveries that the measured and acknowledged records lead to.
+    pub(super) expected: u64,
     /// By group and partition.
     pub(super) positions: Vec<Vec<u64>>,
     /// Whether every producer reached the end of its schedule and committed.
@@ -106,6 +115,7 @@ impl Outcome {
     pub(super) fn add(&mut self, other: &Self) {
         self.tally.merge(&other.tally);
         self.events.add(&other.events);
+        self.expected += other.expected;
         merge_positions(&mut self.positions, &other.positions);
         self.is_complete &= other.is_complete;
     }
@@ -138,7 +148,7 @@ impl Node {
         let ledger = Ledger::new(plan);
         let local_indexes = |count| (share.node..count).step_by(share.nodes);
         let (mut producers, mut members) = (JoinSet::new(), JoinSet::new());
-        for index in local_indexes(ledger.plan.producers) {
+        for index in local_indexes(ledger.plan.producers.len()) {
             let source = Source::new(&ledger, index);
             match endpoint {
                 Endpoint::Kafka(cluster) => producers.spawn(
@@ -154,13 +164,7 @@ impl Node {
             };
         }
         for index in local_indexes(ledger.plan.full_membership().members) {
-            members.spawn(consume(
-                endpoint.clone(),
-                Member {
-                    ledger: Arc::clone(&ledger),
-                    index,
-                },
-            ));
+            members.spawn(consume(endpoint.clone(), Member::new(&ledger, index)));
         }
         Ok(Self {
             ledger,
@@ -195,8 +199,7 @@ impl Node {
         }
         let is_complete = self.producers.is_empty() && self.ledger.status().failure.is_none();
         if !self.producers.is_empty() {
-            self.ledger
-                .fail("producers were still waiting for the broker when the run ended");
+            self.ledger.fail(STILL_WAITING);
         }
         self.ledger.finish();
         let leaving = async {
@@ -226,7 +229,7 @@ fn record_failure(ledger: &Ledger, result: Result<Result<(), BenchError>, tokio:
 
 /// Runs a member, which joins again after each departure.
 async fn consume(endpoint: Endpoint, member: Member) -> Result<(), BenchError> {
-    if member.ledger.plan.producers == 0 {
+    if member.ledger.plan.producers.is_empty() {
         member.ledger.started().await;
     }
     while !member.ledger.is_finished() {

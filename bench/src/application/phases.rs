@@ -64,7 +64,7 @@ impl<'a> Phases<'a> {
             failure: None,
             plan,
             load,
-            phase: match (plan.producers, backlog_records) {
+            phase: match (plan.producers.len(), backlog_records) {
                 (0, _) => Phase::Reading,
                 (_, 0) => Phase::Producing,
                 _ => Phase::Building,
@@ -99,7 +99,7 @@ impl<'a> Phases<'a> {
                 "the run ended early: no record was acknowledged or consumed for a minute",
             );
         }
-        let (lag, from) = (status.lag(self.plan.groups), self.plan.window.from);
+        let (lag, from) = (status.lag(), self.plan.window.from);
         let seconds = now.saturating_sub(from).as_secs_f64();
         let is_overdue = self.control.end.is_some_and(|end| now > end + GRACE);
         let grace = self.failure.map_or(GRACE, |_| STOPPED_GRACE);
@@ -146,7 +146,7 @@ impl<'a> Phases<'a> {
         self.control.pause_consumers = self.phase == Phase::Building && now >= from;
         // A closed loop stays within about a second of its consumers, so its rate is sustainable.
         // Records in an open transaction are not consumable yet.
-        let ahead = 1.0 + self.plan.transaction.unwrap_or_default().as_secs_f64();
+        let ahead = 1.0 + self.plan.transaction().unwrap_or_default().as_secs_f64();
         let allowed = ahead * status.all_delivered as f64 / now.as_secs_f64();
         self.control.hold_producers = lag > CAUGHT_UP_LAG.max(allowed as u64);
     }
@@ -155,8 +155,8 @@ impl<'a> Phases<'a> {
     /// alone exceed [`CAUGHT_UP_LAG`], so those of 100 ms are allowed.
     fn drained_lag(&self) -> u64 {
         let remaining = 1.0 - self.load.application.drain_ratio.unwrap_or(1.0);
-        let rate = self.plan.rate.map_or(0, |rate| u64::from(rate.get()));
-        let in_transit = CAUGHT_UP_LAG.max(rate * self.plan.groups as u64 / 10);
+        let rate = self.plan.rate.map_or(0, |rate| rate.get());
+        let in_transit = CAUGHT_UP_LAG.max((f64::from(rate) * self.plan.readers() / 10.0) as u64);
         in_transit
             .min(self.backlog_records / 2)
             .max((remaining * self.backlog_records as f64) as u64)
@@ -166,7 +166,7 @@ impl<'a> Phases<'a> {
         let mut groups = status.positions.iter().enumerate();
         groups.all(|(group, read)| {
             read.iter()
-                .zip(&self.plan.topic(group).ends)
+                .zip(&self.plan.topic_of_group(group).ends)
                 .all(|(read, end)| read >= end)
         })
     }
@@ -181,6 +181,7 @@ mod tests {
     fn advance(phases: &mut Phases<'_>, second: u64, all_delivered: u64) -> Control {
         let status = Status {
             all_acked: second * 1_000,
+            all_expected: second * 2_000,
             all_delivered,
             producers: 1,
             ..Status::default()
@@ -209,6 +210,7 @@ mod tests {
         let mut phases = Phases::new(&plan, &load);
         let status = Status {
             all_acked: 100,
+            all_expected: 200,
             ..Status::default()
         };
         let finished_at = (10..60).find(|second| {

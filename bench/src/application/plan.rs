@@ -2,6 +2,7 @@
 //! sent to a worker.
 
 use std::num::NonZeroU32;
+use std::ops::Range;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -9,21 +10,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::node::Membership;
+use super::settings::{Commits, FetchWait, ProducerSettings};
+use super::source::MARK_LEN;
 use crate::BenchError;
-use crate::options::{AcksOption, CompressionOption, Keys, Kind, Load, SizeRange, StartFrom};
+use crate::options::{Keys, Kind, Load, SizeRange, StartFrom};
 use crate::payload::Pool;
-use crate::shape::BatchSize;
+use crate::replay::{Captured, RecordShape};
+use crate::schedule::Schedule;
 use crate::target::{BenchTopics, Target};
 use crate::window::Window;
-
-/// The default linger time, as in the OpenMessaging Benchmark's Kafka drivers.
-const LINGER: Duration = Duration::from_millis(1);
-
-/// The default bytes per batch.
-const BATCH_BYTES: u64 = 64 << 10;
-
-/// Kafka's `auto.commit.interval.ms`.
-const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Kafka's `buffer.memory`.
 const BUFFER_BYTES: usize = 32 << 20;
@@ -37,12 +32,10 @@ pub(crate) struct Plan {
     pub(super) id: u32,
     pub(super) topics: Vec<TopicPlan>,
     pub(crate) window: Window,
-    /// Producers of all topics. Without any, consumers read the records that exist.
-    pub(super) producers: usize,
-    /// Groups per topic.
-    pub(super) groups: usize,
-    /// Members per group.
-    pub(super) members: usize,
+    /// The topic of each producer. Without any, consumers read the records that exist.
+    pub(super) producers: Vec<usize>,
+    pub(super) groups: Vec<GroupPlan>,
+    /// Records per second of all topics.
     pub(super) rate: Option<NonZeroU32>,
     pub(super) count: Option<u64>,
     pub(super) keys: Option<Keys>,
@@ -51,27 +44,34 @@ pub(crate) struct Plan {
     /// The bytes that values are cut from.
     #[serde(serialize_with = "encode", deserialize_with = "decode")]
     pub(super) pool: Bytes,
-    pub(super) batch_bytes: usize,
-    /// The limit with keys and headers. `--batch` alone sets none.
-    encoded_batch_bytes: Option<u64>,
-    pub(super) linger: Duration,
     pub(super) in_flight: usize,
-    pub(super) acks: AcksOption,
-    pub(super) compression: CompressionOption,
-    pub(super) idempotent: bool,
-    pub(super) transaction: Option<Duration>,
     pub(super) fetch_bytes: i32,
-    pub(super) commit_interval: Duration,
     pub(super) rebalance_every: Option<Duration>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct TopicPlan {
     pub(super) name: String,
     /// The offset in each partition at which the groups start.
     pub(super) starts: Vec<u64>,
     /// The end offset of each partition before the run.
     pub(super) ends: Vec<u64>,
+    /// The topic's fraction of the rate.
+    share: f64,
+    pub(super) producers: ProducerSettings,
+    /// The records of a replay. They replace the plan's keys, sizes and pool.
+    pub(super) records: Option<RecordShape>,
+    /// The number of groups that read the topic.
+    pub(super) readers: u64,
+    pub(super) fetch: FetchWait,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct GroupPlan {
+    pub(super) topic: usize,
+    /// The indexes of its members among those of all groups.
+    pub(super) members: Range<usize>,
+    pub(super) commits: Commits,
 }
 
 impl Plan {
@@ -91,65 +91,87 @@ impl Plan {
             name: name.to_owned(),
             starts,
             ends,
+            ..TopicPlan::default()
         });
         Self::with_topics(topics.collect(), kind, load)
     }
 
     fn with_topics(topics: Vec<TopicPlan>, kind: Kind, load: &Load) -> Result<Self, BenchError> {
         let options = &load.application;
-        let (mut window, producers) = match kind {
-            Kind::Consume => (Window::all(), 0),
-            _ => (Window::new(load), load.producers.get()),
+        let mut window = match kind {
+            Kind::Consume => Window::all(),
+            _ => Window::new(load),
         };
         if options.backlog.is_some_and(|bytes| bytes > 0) {
             window.to = None;
         }
-        let by_records = load
-            .batch
-            .map(|records| u64::from(records.get()) * load.record_size.mean());
-        let batch_bytes = by_records.into_iter().chain(load.batch_bytes).min();
-        Ok(Self {
+        let mut plan = Self {
             id: fastrand::u32(..),
             topics,
             window,
-            producers,
-            groups: load.groups(kind),
-            members: load.consumers(),
+            producers: Vec::new(),
+            groups: Vec::new(),
             rate: load.rate(),
             count: load.count.map(Into::into),
             keys: options.keys,
             key_count: options.key_count(),
             size: load.record_size,
             pool: Pool::new(load)?.into_bytes(),
-            batch_bytes: batch_bytes.unwrap_or(BATCH_BYTES) as usize,
-            encoded_batch_bytes: load
-                .batch_bytes
-                .or(load.batch.is_none().then_some(BATCH_BYTES)),
-            linger: load.linger.unwrap_or(LINGER),
             in_flight: load.in_flight(),
-            acks: load.acks,
-            compression: load.compression,
-            idempotent: load.is_idempotent(),
-            transaction: options.transaction,
             fetch_bytes: load.fetch().try_into().unwrap_or(i32::MAX),
-            commit_interval: options.commit_interval.unwrap_or(COMMIT_INTERVAL),
             rebalance_every: options.rebalance_every,
-        })
+        };
+        match &options.captured {
+            Some(captured) => plan.add_captured_clients(captured),
+            None => plan.add_clients(kind, load),
+        }
+        Ok(plan)
     }
 
-    pub(super) fn batch_limit(&self) -> BatchSize {
-        BatchSize {
-            values: self.batch_bytes,
-            encoded: self
-                .encoded_batch_bytes
-                .map_or(usize::MAX, |bytes| bytes as usize),
+    /// Gives every topic the same clients.
+    fn add_clients(&mut self, kind: Kind, load: &Load) {
+        let topics = self.topics.len();
+        for topic in &mut self.topics {
+            topic.share = 1.0 / topics as f64;
+            topic.producers = ProducerSettings::of(load, topics);
         }
+        if kind != Kind::Consume {
+            self.producers = (0..topics).cycle().take(load.producers.get()).collect();
+        }
+        for group in 0..load.groups(kind) * topics {
+            self.add_group(group % topics, load.consumers(), Commits::of(load));
+        }
+    }
+
+    fn add_captured_clients(&mut self, captured: &Captured) {
+        let rate = f64::from(captured.rate().get());
+        for (index, shape) in captured.topics.iter().enumerate() {
+            let topic = &mut self.topics[index];
+            (topic.share, topic.fetch) = (shape.rate / rate, shape.fetch);
+            topic.producers = shape.producers.clone();
+            topic.records = Some(shape.records.clone());
+            self.producers
+                .extend(std::iter::repeat_n(index, shape.producers.count));
+            for group in &shape.groups {
+                self.add_group(index, group.members, group.commits);
+            }
+        }
+    }
+
+    fn add_group(&mut self, topic: usize, members: usize, commits: Commits) {
+        let first = self.groups.last().map_or(0, |group| group.members.end);
+        self.topics[topic].readers += 1;
+        self.groups.push(GroupPlan {
+            topic,
+            members: first..first + members,
+            commits,
+        });
     }
 
     /// Returns the name of every group, with the index of its topic.
     pub(super) fn group_names(&self) -> impl Iterator<Item = (String, usize)> {
-        (0..self.groups * self.topics.len())
-            .map(|group| (self.name(group), group % self.topics.len()))
+        let groups = self.groups.iter().enumerate();
+        groups.map(|(index, group)| (self.name(index), group.topic))
     }
 
     /// Returns the name of a group, or the transactional id of a producer.
@@ -157,38 +179,85 @@ impl Plan {
         format!("bench-{:08x}-{index}", self.id)
     }
 
-    /// Returns the topic of a producer or a group.
-    pub(super) fn topic(&self, index: usize) -> &TopicPlan {
-        &self.topics[index % self.topics.len()]
+    /// Returns the topic of a producer.
+    pub(super) fn topic(&self, producer: usize) -> &TopicPlan {
+        &self.topics[self.producers[producer]]
+    }
+
+    pub(super) fn topic_of_group(&self, group: usize) -> &TopicPlan {
+        &self.topics[self.groups[group].topic]
+    }
+
+    /// Returns the mean number of groups that read a record.
+    pub(super) fn readers(&self) -> f64 {
+        let topics = self.topics.iter();
+        topics.map(|it| it.share * it.readers as f64).sum()
+    }
+
+    /// Returns the length of the longest transaction.
+    pub(super) fn transaction(&self) -> Option<Duration> {
+        let topics = self.topics.iter();
+        topics.filter_map(|it| it.producers.transaction).max()
+    }
+
+    /// Returns the schedule of a producer in an open loop.
+    pub(super) fn schedule(&self, producer: usize) -> Option<Schedule> {
+        let topic = self.topic(producer);
+        let rate = f64::from(self.rate?.get()) * topic.share / topic.producers.count as f64;
+        Some(match &topic.records {
+            Some(records) => Schedule::irregular(rate, records.burst, producer as u64),
+            None => Schedule::even(rate, producer as f64 / self.producers.len() as f64),
+        })
+    }
+
+    /// Returns how long due records may stay in the source, which saves a wake-up for each. They
+    /// would linger anyway, unless they fill a batch, so this is part of the linger time.
+    pub(super) fn slack(&self, producer: usize) -> Duration {
+        let settings = &self.topic(producer).producers;
+        let records = settings.batch_bytes / self.sizes(producer).to / 8;
+        let eighth_of_batch = self.schedule(producer).map(|it| it.time_of(records));
+        settings.linger.min(eighth_of_batch.unwrap_or_default())
+    }
+
+    /// Returns the range of a producer's value sizes.
+    pub(super) fn sizes(&self, producer: usize) -> SizeRange {
+        let Some(records) = &self.topic(producer).records else {
+            return self.size;
+        };
+        let sizes = || records.value_sizes.iter().copied();
+        SizeRange {
+            from: sizes().min().unwrap_or(0),
+            to: sizes().max().unwrap_or(0).max(MARK_LEN),
+        }
     }
 
     /// Returns the bytes that a producer buffers. A closed loop keeps its buffer full, so it gets
     /// only enough to keep all requests in flight.
-    pub(super) fn buffer_bytes(&self, partitions: usize) -> usize {
+    pub(super) fn buffer_bytes(&self, producer: usize) -> usize {
+        let (topic, largest) = (self.topic(producer), self.sizes(producer).to);
         let needed = match self.rate {
             Some(_) => usize::MAX,
-            None => self
-                .batch_bytes
-                .max(self.size.to)
-                .saturating_mul(partitions)
+            None => (topic.producers.batch_bytes.max(largest))
+                .saturating_mul(topic.starts.len())
                 .saturating_mul(self.in_flight.saturating_add(1)),
         };
-        let allowed = BUFFER_BYTES.min(TOTAL_BUFFER_BYTES / self.producers);
-        needed.min(allowed).max(2 * self.size.to + 128)
+        let allowed = BUFFER_BYTES.min(TOTAL_BUFFER_BYTES / self.producers.len());
+        needed.min(allowed).max(2 * largest + 128)
     }
 
     /// Returns the membership of all groups when they are stable.
     pub(super) fn full_membership(&self) -> Membership {
-        let partitions = self.topics.iter().map(|topic| topic.starts.len());
-        Membership {
-            members: self.groups * self.topics.len() * self.members,
-            readers: self.groups
-                * partitions
-                    .clone()
-                    .map(|count| count.min(self.members))
-                    .sum::<usize>(),
-            partitions: self.groups * partitions.sum::<usize>(),
+        let mut sum = Membership::default();
+        for group in &self.groups {
+            let (members, partitions) =
+                (group.members.len(), self.topics[group.topic].starts.len());
+            sum.add(&Membership {
+                members,
+                readers: members.min(partitions),
+                partitions,
+            });
         }
+        sum
     }
 
     /// Returns the plan of a command line, on one empty topic.
@@ -201,6 +270,7 @@ impl Plan {
             name: "orders".to_owned(),
             starts: offsets.clone(),
             ends: offsets,
+            ..TopicPlan::default()
         };
         (
             Self::with_topics(vec![topic], Kind::E2e, &load).unwrap(),

@@ -8,6 +8,8 @@ use millrace_model::partition_of_key;
 use super::Plan;
 use super::ledger::Ledger;
 use crate::options::{Keys, STAMP_LEN};
+use crate::replay::RecordMaker;
+use crate::schedule::Schedule;
 use crate::shape::BatchSize;
 use crate::window::DRAIN_TIMEOUT;
 
@@ -41,7 +43,9 @@ pub(super) struct Source {
     ledger: Arc<Ledger>,
     index: usize,
     partitions: u32,
-    /// The number of the next record among those of all producers.
+    /// `None` in a closed loop.
+    schedule: Option<Schedule>,
+    /// The number of the next record.
     number: u64,
     /// Records still to be measured, or `None` if the run ends by time.
     remaining: Option<u64>,
@@ -53,24 +57,27 @@ pub(super) struct Source {
     pool_position: usize,
     key: [u8; 20],
     value: Vec<u8>,
+    replayed: RecordMaker,
 }
 
 impl Source {
     pub(super) fn new(ledger: &Arc<Ledger>, index: usize) -> Self {
         let plan = &ledger.plan;
-        let (number, producers) = (index as u64, plan.producers as u64);
-        let mut random = fastrand::Rng::with_seed(number);
+        let (rank, producers) = (index as u64, plan.producers.len() as u64);
+        let mut random = fastrand::Rng::with_seed(rank);
         Self {
             ledger: Arc::clone(ledger),
             index,
             partitions: plan.topic(index).starts.len() as u32,
-            number,
+            schedule: plan.schedule(index),
+            number: 0,
             remaining: plan
                 .count
-                .map(|count| count / producers + u64::from(number < count % producers)),
+                .map(|count| count / producers + u64::from(rank < count % producers)),
             round_robin_position: random.u32(..).into(),
             sticky_bytes: BatchSize::EMPTY,
             pool_position: random.usize(..plan.pool.len() / plan.size.to) * plan.size.to,
+            replayed: RecordMaker::new(random.u64(..)),
             random,
             key: [0; 20],
             value: Vec::new(),
@@ -82,7 +89,7 @@ impl Source {
         let (end, from) = (self.ledger.end(), self.ledger.plan.window.from);
         let due = match self.scheduled(self.number) {
             Some(due) if due < from && now >= from && due + MAX_WARM_UP_DELAY < now => {
-                self.number += self.records_before(from) * self.ledger.plan.producers as u64;
+                self.number += self.records_before(from);
                 self.scheduled(self.number)?
             }
             Some(due) => due,
@@ -96,10 +103,22 @@ impl Source {
     pub(super) fn take(&mut self, now: Duration) -> Option<Record<'_>> {
         let due = self.due(now).filter(|due| *due <= now)?;
         let key = self.next_key();
-        let plan = &self.ledger.plan;
-        self.number += plan.producers as u64;
+        let (plan, topic) = (&self.ledger.plan, self.ledger.plan.topic(self.index));
+        self.number += 1;
         if let Some(remaining) = self.remaining.as_mut().filter(|_| due >= plan.window.from) {
             *remaining -= 1;
+        }
+        let mark = mark(due, plan.id);
+        let mark = &mark[..if topic.readers > 0 { MARK_LEN } else { 0 }];
+        if let Some(shape) = &topic.records {
+            self.replayed.fill(shape, mark);
+            return Some(Record {
+                due,
+                send_delay: now - due,
+                partition: self.replayed.next_partition(shape, topic.starts.len()),
+                key: (shape.key_size > 0).then_some(&self.replayed.key),
+                value: &self.replayed.value,
+            });
         }
         let size = self.random.usize(plan.size.from..=plan.size.to);
         if self.pool_position + size > plan.pool.len() {
@@ -107,11 +126,9 @@ impl Source {
         }
         let mut value = &plan.pool[self.pool_position..][..size];
         self.pool_position += size;
-        if plan.groups > 0 {
+        if !mark.is_empty() {
             self.value.clear();
-            self.value
-                .extend_from_slice(&(due.as_nanos() as u64).to_le_bytes());
-            self.value.extend_from_slice(&plan.id.to_le_bytes());
+            self.value.extend_from_slice(mark);
             self.value.extend_from_slice(&value[MARK_LEN..]);
             value = &self.value;
         }
@@ -121,7 +138,7 @@ impl Source {
             None => {
                 // Each partition receives one batch's worth of bytes in turn (KIP-794).
                 self.sticky_bytes = self.sticky_bytes.with(None, size);
-                if self.sticky_bytes.exceeds(plan.batch_limit()) {
+                if self.sticky_bytes.exceeds(topic.producers.batch_limit()) {
                     (self.round_robin_position, self.sticky_bytes) = (
                         self.round_robin_position + 1,
                         BatchSize::EMPTY.with(None, size),
@@ -143,9 +160,7 @@ impl Source {
     /// too early by the rest of the warm-up.
     pub(super) fn end(&self) -> Duration {
         let last = self.remaining.and_then(|remaining| {
-            let producers = self.ledger.plan.producers as u64;
-            let ahead = remaining.saturating_sub(1).saturating_mul(producers);
-            self.scheduled(self.number.saturating_add(ahead))
+            self.scheduled(self.number.saturating_add(remaining.saturating_sub(1)))
         });
         self.ledger.end().min(last.unwrap_or(Duration::MAX))
     }
@@ -157,9 +172,9 @@ impl Source {
         let last = last.min(first.saturating_add(self.remaining.unwrap_or(u64::MAX)));
         let step = last.saturating_sub(first).div_ceil(UNSENT_GROUPS).max(1);
         for ahead in (first..last).step_by(step as usize) {
-            let due = self.scheduled(self.number + ahead * self.ledger.plan.producers as u64);
+            let due = self.scheduled(self.number + ahead).unwrap_or(now);
             self.ledger
-                .record_unsent(self.index, due.unwrap_or(now), step.min(last - ahead), now);
+                .record_unsent(self.index, due, step.min(last - ahead), now);
         }
     }
 
@@ -179,18 +194,22 @@ impl Source {
     }
 
     fn scheduled(&self, number: u64) -> Option<Duration> {
-        Some(Duration::from_secs(number) / self.ledger.plan.rate?.get())
+        Some(self.schedule?.due(number))
     }
 
     /// Returns how many of this producer's remaining records are scheduled before `time`.
     fn records_before(&self, time: Duration) -> u64 {
-        let plan = &self.ledger.plan;
-        let rate = plan.rate.map_or(0, |rate| u128::from(rate.get()));
-        let total = (time.as_nanos() * rate).div_ceil(1_000_000_000) as u64;
-        total
-            .saturating_sub(self.number)
-            .div_ceil(plan.producers as u64)
+        let total = self.schedule.map_or(0, |it| it.records_before(time));
+        total.saturating_sub(self.number)
     }
+}
+
+/// Returns the start of a value that consumers read.
+pub(crate) fn mark(due: Duration, run: u32) -> [u8; MARK_LEN] {
+    let mut mark = [0; MARK_LEN];
+    mark[..STAMP_LEN].copy_from_slice(&(due.as_nanos() as u64).to_le_bytes());
+    mark[STAMP_LEN..].copy_from_slice(&run.to_le_bytes());
+    mark
 }
 
 /// Returns the cumulative weights of Zipf keys, or nothing for other distributions.

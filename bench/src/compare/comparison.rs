@@ -146,6 +146,22 @@ impl Comparison {
         comparison
     }
 
+    /// Returns the figures that differ beyond noise between two sets of runs: their names, their
+    /// ratios, and whether they are better.
+    pub(crate) fn changes(baseline: &[Report], candidate: &[Report]) -> Vec<(String, f64, bool)> {
+        let runs = |reports: &[Report]| Runs {
+            label: String::new(),
+            reports: reports.to_vec(),
+        };
+        let figures = Self::new(&runs(baseline), &runs(candidate), None).figures;
+        let changed = figures
+            .into_iter()
+            .filter(|it| it.estimate.is_significant());
+        changed
+            .map(|it| (it.name, it.estimate.ratio, it.verdict == Verdict::Better))
+            .collect()
+    }
+
     fn check_runs(&mut self, runs: &Runs, threshold: Option<Percent>) {
         let count = |description: &str, applies: fn(&Report) -> bool| {
             let count = runs.reports.iter().filter(|run| applies(run)).count();
@@ -170,6 +186,9 @@ impl Comparison {
             .extend(count("were delayed in the load generator", |run| {
                 run.delay_caveat().is_some()
             }));
+        self.warnings.extend(count("ran on a busy machine", |run| {
+            run.busy_caveat().is_some()
+        }));
     }
 
     fn check_precision(&mut self) {

@@ -11,6 +11,8 @@ mod runs;
 mod text;
 
 pub use comparison::Comparison;
+pub(crate) use runs::labelled_path;
+pub(crate) use text::table;
 
 use self::runs::Runs;
 use crate::options::Compare;

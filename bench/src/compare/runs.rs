@@ -57,11 +57,16 @@ pub(super) fn read(names: &[String]) -> Result<Vec<Runs>, BenchError> {
     Ok(variants)
 }
 
-fn read_one(name: &str) -> Result<Runs, BenchError> {
-    let (label, path) = match name.split_once('=') {
+/// Splits a `FILE` or `LABEL=FILE` argument.
+pub(crate) fn labelled_path(name: &str) -> (Option<&str>, &str) {
+    match name.split_once('=') {
         Some((label, path)) if !std::path::Path::new(name).exists() => (Some(label), path),
         _ => (None, name),
-    };
+    }
+}
+
+fn read_one(name: &str) -> Result<Runs, BenchError> {
+    let (label, path) = labelled_path(name);
     let invalid = |reason| BenchError::Report {
         file: path.to_owned(),
         reason,

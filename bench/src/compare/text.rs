@@ -117,7 +117,7 @@ pub(super) fn side_by_side(reports: &[Report]) -> String {
     table(&rows)
 }
 
-fn table(rows: &[Row]) -> String {
+pub(crate) fn table(rows: &[Row]) -> String {
     let width = |text: &String| text.chars().count();
     let names = rows.iter().map(|(name, _)| width(name)).max().unwrap_or(0);
     let columns: Vec<usize> = (0..)

@@ -15,7 +15,7 @@ use crate::options::Kind;
 use crate::report::{Point, Report, Summary, byte_rate};
 use crate::sweep::SweepPoint;
 use crate::usage::UsageInterval;
-pub(crate) use rows::{Row, figure_rows};
+pub(crate) use rows::{Row, figure_rows, limit_figures};
 use rows::{environment_rows, limit_rows, load_rows, ramp_rows};
 
 /// Renders the page for the reports, which are identified by their labels.
@@ -31,13 +31,7 @@ pub(crate) fn page_with(reports: &[Report], preface: &str) -> String {
         [report] => report.label.clone(),
         _ => "Runs side by side".to_owned(),
     };
-    let _ = write!(
-        out,
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-         <title>{title}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<h1>{title}</h1>\n",
-        title = escape(&title)
-    );
+    out.push_str(&head(&title));
     if !preface.is_empty() {
         let _ = writeln!(
             out,
@@ -45,11 +39,28 @@ pub(crate) fn page_with(reports: &[Report], preface: &str) -> String {
             escape(preface)
         );
     }
+    for command in reports.iter().filter_map(|report| report.command.as_ref()) {
+        let _ = writeln!(
+            out,
+            "<p class=\"soft\"><code>{}</code></p>",
+            escape(command)
+        );
+    }
     if let [report] = reports {
+        if let Some(conclusion) = report.ramp.as_ref().and_then(|it| it.conclusion.as_ref()) {
+            let _ = writeln!(out, "<p><b>{}</b></p>", escape(conclusion));
+        }
         for caveat in report.caveats() {
             let _ = writeln!(out, "<p class=\"bad\">{}</p>", escape(&caveat));
         }
         out.push_str(&figures(report));
+    } else {
+        for report in reports {
+            for caveat in report.caveats() {
+                let caveat = format!("{}: {caveat}", report.label);
+                let _ = writeln!(out, "<p class=\"bad\">{}</p>", escape(&caveat));
+            }
+        }
     }
     for (heading, chart) in [
         ("Latency against throughput", sweeps(reports)),
@@ -88,12 +99,30 @@ pub(crate) fn page_with(reports: &[Report], preface: &str) -> String {
     out
 }
 
+/// Renders the start of a page, up to its heading.
+pub(crate) fn head(title: &str) -> String {
+    format!(
+        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
+         <title>{title}</title>\n<style>\n{STYLE}code {{ overflow-wrap: anywhere; }}\n</style>\n\
+         </head>\n<body>\n<h1>{title}</h1>\n",
+        title = escape(title)
+    )
+}
+
 fn section(out: &mut String, heading: &str, reports: &[Report], rows: &[Row]) {
-    let _ = write!(out, "<h2>{heading}</h2>\n<div class=\"table\"><table>\n");
-    if reports.len() > 1 {
+    let labels: Vec<_> = reports.iter().map(|report| report.label.as_str()).collect();
+    let _ = writeln!(out, "<h2>{heading}</h2>");
+    out.push_str(&table(if labels.len() > 1 { &labels } else { &[] }, rows));
+}
+
+/// Renders a table, with headings above its values if there are any.
+pub(crate) fn table(headings: &[&str], rows: &[Row]) -> String {
+    let mut out = String::from("<div class=\"table\"><table>\n");
+    if !headings.is_empty() {
         out.push_str("<thead><tr><th></th>");
-        for report in reports {
-            let _ = write!(out, "<th>{}</th>", escape(&report.label));
+        for heading in headings {
+            let _ = write!(out, "<th>{}</th>", escape(heading));
         }
         out.push_str("</tr></thead>\n");
     }
@@ -104,7 +133,7 @@ fn section(out: &mut String, heading: &str, reports: &[Report], rows: &[Row]) {
         }
         out.push_str("</tr>\n");
     }
-    out.push_str("</table></div>\n");
+    out + "</table></div>\n"
 }
 
 /// Renders the headline figures.
@@ -142,20 +171,25 @@ fn figures(report: &Report) -> String {
         };
         figures.push((format!("{cpu:.2}"), cpu_caption));
     }
+    tiles(&figures)
+}
+
+/// Renders values with their captions.
+pub(crate) fn tiles(figures: &[(String, impl AsRef<str>)]) -> String {
     let mut out = String::from("<div class=\"figures\">");
     for (value, caption) in figures {
         let _ = write!(
             out,
             "<div class=\"figure\"><b>{}</b><span>{}</span></div>",
-            escape(&value),
-            escape(caption)
+            escape(value),
+            escape(caption.as_ref())
         );
     }
     out.push_str("</div>\n");
     out
 }
 
-const LATENCY: Axis = Axis {
+pub(crate) const LATENCY: Axis = Axis {
     title: "latency (logarithmic)",
     scale: Scale::Log,
     label: micros,

@@ -225,7 +225,7 @@ fn format_measure(measure: Measure, value: f64) -> String {
     }
 }
 
-fn limit_figures(item: &Item) -> String {
+pub(crate) fn limit_figures(item: &Item) -> String {
     let rate = item.megabytes_per_second;
     let rate = rate.map(|rate| format_measure(Measure::Throughput, rate));
     let latency = item.latency.map(|summary| {

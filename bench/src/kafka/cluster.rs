@@ -81,7 +81,7 @@ impl Cluster {
     }
 
     /// Connects to the first broker that responds.
-    pub(super) async fn connect_to_any(&self) -> Result<Connection, KafkaError> {
+    pub(crate) async fn connect_to_any(&self) -> Result<Connection, KafkaError> {
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failure = KafkaError::Closed;
         for index in (first..self.addresses.len()).chain(0..first) {

@@ -114,18 +114,34 @@ impl Connection {
     }
 
     /// Returns the highest version of an API that both sides support.
-    pub(super) fn version(&self, api: ApiKey) -> Result<i16, KafkaError> {
+    pub(crate) fn version(&self, api: ApiKey) -> Result<i16, KafkaError> {
         self.versions.of(api).ok_or(KafkaError::Unsupported(api))
     }
 
     /// Sends a request and waits for its response. No other request may be in flight.
     pub(crate) async fn call<R: Call>(&mut self, request: R) -> Result<R::Response, KafkaError> {
+        self.send(request).await?;
+        self.receive::<R>(1).await
+    }
+
+    pub(super) async fn send<R: Call>(&mut self, request: R) -> Result<(), KafkaError> {
         let request: Request = request.into();
         let version = self.version(request.api())?;
         let correlation = self.next_correlation;
         self.next_correlation = correlation.wrapping_add(1);
         let mut rope = encode(&request, version, correlation)?;
-        write(&mut self.writer, &mut rope, &self.address).await?;
+        write(&mut self.writer, &mut rope, &self.address).await
+    }
+
+    /// Waits for the response to the oldest of the requests in flight.
+    pub(super) async fn receive<R: Call>(
+        &mut self,
+        in_flight: i32,
+    ) -> Result<R::Response, KafkaError> {
+        let (version, correlation) = (
+            self.version(R::API)?,
+            self.next_correlation.wrapping_sub(in_flight),
+        );
         let frame = self.responses.next(&mut self.reader, &self.address);
         let frame = tokio::time::timeout(REQUEST_TIMEOUT, frame).await;
         let frame = frame.map_err(|_| KafkaError::TimedOut(R::API.name()))??;

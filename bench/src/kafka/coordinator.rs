@@ -47,6 +47,27 @@ impl Coordinator {
         }
     }
 
+    /// Sends requests without waiting for each response, and does not retry them.
+    pub(crate) async fn pipeline<R: Call>(
+        &mut self,
+        requests: Vec<R>,
+    ) -> Result<Vec<R::Response>, KafkaError> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.find().await?,
+        };
+        let count = requests.len();
+        for request in requests {
+            connection.send(request).await?;
+        }
+        let mut responses = Vec::with_capacity(count);
+        for in_flight in (1..=count).rev() {
+            responses.push(connection.receive::<R>(in_flight as i32).await?);
+        }
+        self.connection = Some(connection);
+        Ok(responses)
+    }
+
     async fn attempt<R: Call>(
         &mut self,
         request: R,

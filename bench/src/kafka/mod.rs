@@ -13,7 +13,7 @@ mod produce;
 mod security;
 
 pub(crate) use cluster::{Cluster, Leaders};
-pub(crate) use connection::{Frames, Rope};
+pub(crate) use connection::{Connection, Frames, Rope};
 pub(crate) use coordinator::{Coordinator, CoordinatorKey};
 pub(crate) use fetch::{FetchStream, FetchedBatch, MAX_WAIT_MS, batches};
 pub(crate) use pipeline::pipeline;

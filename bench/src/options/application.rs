@@ -5,12 +5,14 @@ use std::net::SocketAddr;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 
 use super::values::{bytes, duration};
+use crate::replay::Captured;
 
 /// The default number of distinct keys, as in the OpenMessaging Benchmark.
 const KEY_COUNT: u64 = 10_000;
@@ -36,7 +38,8 @@ pub struct Application {
     /// to 1.
     #[arg(long, value_name = "NUMBER")]
     pub groups: Option<NonZeroUsize>,
-    /// Interval between a member's offset commits. Defaults to 5s.
+    /// Interval between a member's offset commits. Defaults to 5s. With `--kafka`, 0 commits after
+    /// every fetch, which is the default for workloads of the OpenMessaging Benchmark.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub commit_interval: Option<Duration>,
     /// Make one member of each group leave and join again at this interval.
@@ -49,6 +52,9 @@ pub struct Application {
     /// The fraction of the backlog that must drain. Only workload files set it.
     #[arg(skip)]
     pub drain_ratio: Option<f64>,
+    /// The topics and clients of a captured workload.
+    #[arg(skip)]
+    pub captured: Option<Arc<Captured>>,
     /// Whether producers are idempotent. Defaults to true with `--acks all` and `--in-flight` up
     /// to 5.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -98,7 +104,13 @@ impl Application {
                 "groups per topic",
                 self.groups.map(|groups| groups.to_string()),
             ),
-            ("commit interval", time(self.commit_interval)),
+            (
+                "commit interval",
+                match self.commit_interval {
+                    Some(Duration::ZERO) => Some("every fetch".to_owned()),
+                    interval => time(interval),
+                },
+            ),
             ("rebalance every", time(self.rebalance_every)),
             ("backlog bytes", self.backlog.map(|bytes| bytes.to_string())),
             ("transaction", time(self.transaction)),

@@ -165,7 +165,7 @@ impl Load {
                 "there are more than 10,000 producers per process: lower --producers or add --workers",
             ),
             (
-                self.consumers() > MAX_CONSUMERS,
+                self.consumers() > MAX_CONSUMERS && !self.application.is_used(),
                 "--consumers is more than 100,000",
             ),
         ]
@@ -290,15 +290,11 @@ impl Load {
         ]
     }
 
-    fn application_checks(&self, kind: Kind) -> [OptionCheck; 14] {
+    fn application_checks(&self, kind: Kind) -> [OptionCheck; 15] {
         let options = &self.application;
         let topics = options.topic.len().max(self.topics.get() as usize);
         let reads = kind == Kind::Consume;
-        let times = [
-            options.commit_interval,
-            options.rebalance_every,
-            options.transaction,
-        ];
+        let times = [options.rebalance_every, options.transaction];
         let has_backlog = options.backlog.is_some_and(|bytes| bytes > 0);
         let sets_groups = options.groups.is_some()
             || options.commit_interval.is_some()
@@ -366,7 +362,11 @@ impl Load {
             ),
             (
                 times.iter().flatten().any(|time| time.is_zero()),
-                "--commit-interval, --rebalance-every and --transaction must be greater than zero",
+                "--rebalance-every and --transaction must be greater than zero",
+            ),
+            (
+                options.commit_interval.is_some_and(|time| time.is_zero()) && self.kafka.is_none(),
+                "--commit-interval 0 requires --kafka, because the Rust client waits for each commit",
             ),
             (
                 matches!(options.keys, Some(Keys::Zipf(_))) && options.key_count() > MAX_ZIPF_KEYS,

@@ -52,10 +52,16 @@ pub struct Report {
     pub mode: Kind,
     /// The name of the run in charts and tables.
     pub label: String,
+    /// The command line, quoted for a shell.
+    #[serde(default)]
+    pub command: Option<String>,
     /// `closed` or `open`.
     pub loop_kind: String,
     /// Requested records per second in an open loop.
     pub target_rate: Option<u32>,
+    /// In a replay, the records per second that were captured.
+    #[serde(default)]
+    pub captured_rate: Option<u32>,
     /// Records per second acknowledged during an open loop's measurement window, regardless of
     /// their scheduled time. Unlike `records_per_second`, it excludes the wait for overdue records.
     #[serde(default)]
@@ -217,7 +223,9 @@ impl Report {
                 "closed"
             }
             .to_owned(),
+            command: None,
             target_rate,
+            captured_rate: (load.application.captured.as_ref()).map(|it| it.rate().get()),
             achieved_rate: achieved,
             seconds,
             records: track.records,

@@ -29,6 +29,7 @@ pub(crate) fn measured() -> Measurements {
     }
     let usage = Usage {
         seconds: 3.5,
+        cpus: 2,
         broker: Some(BrokerUsage {
             embedded: false,
             cpu_seconds: 0.7,
@@ -58,6 +59,7 @@ pub(crate) fn measured() -> Measurements {
         broker_settings: None,
         stages: Some(ClusterStages {
             document: crate::stages::tests::document(),
+            diagnosis: None,
             covered: vec![1],
             missing: Vec::new(),
         }),
@@ -181,5 +183,26 @@ fn small_rates_keep_their_digits() {
     assert_eq!(
         [12.34, 0.05, 0.000_2].map(byte_rate),
         ["12.3 MB/s", "50.0 kB/s", "200 B/s"]
+    );
+}
+
+#[test]
+fn a_busy_machine_gets_a_warning() {
+    let mut report = Report::new(Kind::Produce, &load(&["produce"]), &measured());
+    assert_eq!(report.busy_caveat(), None);
+    report.usage.other_cpu_seconds = 1.9 * 3.5;
+    let caveat = report.caveats().concat();
+    assert!(
+        caveat.contains("BUSY: other processes used 1.9 of 2 CPUs"),
+        "{caveat}"
+    );
+}
+
+#[test]
+fn the_load_lists_the_default_batching_of_application_clients() {
+    let described = load(&["produce", "--application"]).describe();
+    assert_eq!(
+        [&described["linger"], &described["bytes in a batch"]],
+        ["1ms", "65536"]
     );
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use millrace_latency::display::visible;
+
 use super::verdict::MIN_RATE_FRACTION;
 use super::{Report, Summary};
 use crate::options::Kind;
@@ -55,6 +57,9 @@ impl fmt::Display for Report {
             write!(f, "; data on {file_system}")?;
         }
         writeln!(f)?;
+        if let Some(command) = &self.command {
+            writeln!(f, "  command: {}", visible(command, usize::MAX))?;
+        }
         if let Some(ramp) = &self.ramp {
             write_ramp(f, ramp)?;
         }
@@ -64,7 +69,10 @@ impl fmt::Display for Report {
         for (reason, count) in &self.errors {
             writeln!(f, "  {count} x {reason}")?;
         }
-        Ok(())
+        match self.ramp.as_ref().and_then(|ramp| ramp.conclusion.as_ref()) {
+            Some(conclusion) => writeln!(f, "{conclusion}"),
+            None => Ok(()),
+        }
     }
 }
 

@@ -11,12 +11,48 @@ pub(super) const MIN_RATE_FRACTION: f64 = 0.95;
 /// Shorter delays in the load generator are ordinary scheduling, and get no warning.
 const NOTABLE_DELAY_US: f64 = 20_000.0;
 
+/// The fractions of the machine's CPU time, used by others or stolen, that distort the results.
+const BUSY_FRACTION: f64 = 0.25;
+const STOLEN_FRACTION: f64 = 0.1;
+
+/// The kernel's ticks are too coarse to judge a shorter run.
+const MIN_USAGE_SECONDS: f64 = 0.5;
+
 impl Report {
     /// Returns whether an open loop missed its rate by more than 5 %.
     #[must_use]
     pub fn missed_rate(&self) -> bool {
-        self.target_rate
-            .is_some_and(|rate| self.records_per_second < f64::from(rate) * MIN_RATE_FRACTION)
+        let mut rate = self.target_rate.map_or(0.0, f64::from);
+        if let (Some(_), Some(activity)) = (self.captured_rate, &self.application) {
+            // A replay has bursts, so a short window can have fewer records than its rate.
+            let scheduled = self.records + self.lost.unanswered + self.lost.unsent;
+            rate = rate.min(scheduled as f64 / activity.window_seconds);
+        }
+        self.records_per_second < rate * MIN_RATE_FRACTION
+    }
+
+    /// Returns a warning if other processes or the host took much of the machine.
+    pub(crate) fn busy_caveat(&self) -> Option<String> {
+        let usage = &self.usage;
+        let (cpus, others) = (usage.cpus as f64, usage.other_cpu_seconds / usage.seconds);
+        let stolen = usage.stolen_cpu_seconds / usage.seconds;
+        if usage.cpus == 0 || usage.seconds < MIN_USAGE_SECONDS {
+            return None;
+        }
+        let mut causes = Vec::new();
+        if others >= BUSY_FRACTION * cpus {
+            let hint = match usage.broker {
+                Some(_) => "",
+                None => ", including a local broker without --broker-pid",
+            };
+            causes.push(format!(
+                "other processes used {others:.1} of {cpus} CPUs{hint}"
+            ));
+        }
+        if stolen >= STOLEN_FRACTION * cpus {
+            causes.push(format!("the host withheld {stolen:.1} of {cpus} CPUs"));
+        }
+        (!causes.is_empty()).then(|| format!("the machine was BUSY: {}", causes.join(", and ")))
     }
 
     /// Returns a warning if at least half of the tail latency arose before records were sent.
@@ -78,6 +114,7 @@ impl Report {
             ));
         }
         caveats.extend(self.delay_caveat());
+        caveats.extend(self.busy_caveat());
         if self.missed_rate()
             && self
                 .load

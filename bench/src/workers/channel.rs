@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use crate::secret;
 
 /// Names the protocol and its version.
-const GREETING: &[u8; 16] = b"millrace-bench/1";
+const GREETING: &[u8; 16] = b"millrace-bench/2";
 
 /// The largest message. It holds the largest payload file in Base64.
 const MAX_MESSAGE_LEN: u32 = 512 << 20;

@@ -65,8 +65,16 @@ impl Partition {
         self.open.is_some() || !self.sealed.is_empty()
     }
 
-    fn can_send_to(&self, broker: usize) -> bool {
-        self.leader == Some(broker) && (self.may_pipeline || self.in_flight == 0)
+    fn can_send_to(&self, broker: usize, max_in_flight: usize) -> bool {
+        let max_in_flight = if self.may_pipeline { max_in_flight } else { 1 };
+        self.leader == Some(broker) && self.in_flight < max_in_flight
+    }
+
+    /// Returns when the oldest batch is due.
+    fn ready_at(&self, linger: Duration) -> Duration {
+        let lingering = self.open.as_ref().filter(|_| self.sealed.is_empty());
+        let lingered = lingering.map_or(Duration::ZERO, |open| open.first_due + linger);
+        self.retry_at.max(lingered)
     }
 
     fn seal(&mut self, partition: usize, mut spec: BatchSpec) -> Result<(), BuildError> {
@@ -99,27 +107,38 @@ pub(super) struct Accumulator {
     waiting: VecDeque<usize>,
     memory: usize,
     capacity: usize,
+    limit: BatchSize,
+    smallest_value: usize,
+    /// The most requests that a broker may have in flight.
+    pub(super) max_in_flight: usize,
 }
 
 impl Accumulator {
     pub(super) fn new(ledger: &Arc<Ledger>, producer: usize, stamp: Option<ProducerStamp>) -> Self {
-        let plan = &ledger.plan;
+        let (plan, settings) = (&ledger.plan, &ledger.plan.topic(producer).producers);
         let partitions = plan.topic(producer).starts.iter().map(|_| {
             let mut partition = Partition::default();
             partition
                 .builder
-                .set_in_transaction(plan.transaction.is_some());
+                .set_in_transaction(settings.transaction.is_some());
             partition
         });
         Self {
             ledger: Arc::clone(ledger),
             producer,
             spec: BatchSpec {
-                compression: plan.compression.into(),
+                compression: settings.compression.into(),
                 level: None,
                 producer: stamp,
             },
-            capacity: plan.buffer_bytes(partitions.len()),
+            capacity: plan.buffer_bytes(producer),
+            limit: settings.batch_limit(),
+            // librdkafka limits its requests only for idempotence.
+            max_in_flight: match settings.request_per_batch && !settings.idempotent {
+                true => usize::MAX,
+                false => plan.in_flight,
+            },
+            smallest_value: plan.sizes(producer).from,
             partitions: partitions.collect(),
             waiting: VecDeque::new(),
             memory: 0,
@@ -138,7 +157,7 @@ impl Accumulator {
         record: &Record<'_>,
         timestamp: Timestamp,
     ) -> Result<(), BuildError> {
-        let (plan, len) = (&self.ledger.plan, record.value.len());
+        let (limit, len) = (self.limit, record.value.len());
         let partition = &mut self.partitions[record.partition];
         if !partition.has_records() {
             self.waiting.push_back(record.partition);
@@ -146,7 +165,7 @@ impl Accumulator {
         if partition
             .open
             .as_ref()
-            .is_some_and(|open| open.size.with(record.key, len).exceeds(plan.batch_limit()))
+            .is_some_and(|open| open.size.with(record.key, len).exceeds(limit))
         {
             partition.seal(record.partition, self.spec)?;
         }
@@ -166,24 +185,30 @@ impl Accumulator {
             std::iter::empty::<Header<'_>>(),
             timestamp,
         )?;
-        if open
-            .size
-            .with(None, plan.size.from)
-            .exceeds(plan.batch_limit())
-        {
+        if open.size.with(None, self.smallest_value).exceeds(limit) {
             partition.seal(record.partition, self.spec)?;
         }
         Ok(())
     }
 
     /// Takes the oldest batch of each of a broker's partitions, including those that still linger.
-    pub(super) fn drain(&mut self, broker: usize, now: Duration) -> Result<Vec<Batch>, BuildError> {
-        let (mut batches, mut bytes) = (Vec::new(), 0);
+    /// With a request for each batch, takes only one that is due.
+    pub(super) fn drain(
+        &mut self,
+        broker: usize,
+        now: Duration,
+        linger: Duration,
+    ) -> Result<Vec<Batch>, BuildError> {
+        let (mut batches, mut bytes, plan) = (Vec::new(), 0, &self.ledger.plan);
+        let is_single = plan.topic(self.producer).producers.request_per_batch;
         for _ in 0..self.waiting.len() {
             let index = self.waiting.pop_front().expect("the length was counted");
             let partition = &mut self.partitions[index];
-            if bytes >= REQUEST_BYTES || !partition.can_send_to(broker) || partition.retry_at > now
-            {
+            let is_ready = match is_single {
+                true => partition.ready_at(linger) <= now,
+                false => partition.retry_at <= now && bytes < REQUEST_BYTES,
+            };
+            if !is_ready || !partition.can_send_to(broker, self.max_in_flight) {
                 self.waiting.push_back(index);
                 continue;
             }
@@ -197,6 +222,9 @@ impl Accumulator {
             partition.in_flight += 1;
             bytes += batch.bytes.len();
             batches.push(batch);
+            if is_single {
+                break;
+            }
         }
         let served = batches.iter().map(|batch| batch.partition);
         self.waiting
@@ -241,16 +269,8 @@ impl Accumulator {
     pub(super) fn ready_at(&self, broker: usize, linger: Duration) -> Option<Duration> {
         let waiting = self.waiting().map(|index| &self.partitions[index]);
         let times = waiting
-            .filter(|partition| partition.can_send_to(broker))
-            .map(|partition| {
-                let lingering = partition
-                    .open
-                    .as_ref()
-                    .filter(|_| partition.sealed.is_empty());
-                partition
-                    .retry_at
-                    .max(lingering.map_or(Duration::ZERO, |open| open.first_due + linger))
-            });
+            .filter(|partition| partition.can_send_to(broker, self.max_in_flight))
+            .map(|partition| partition.ready_at(linger));
         times.min()
     }
 
@@ -297,7 +317,7 @@ mod tests {
         let mut batches = filled("--partitions 3", &[0, 1, 2, 0]);
         batches.set_leader(1, Some(1));
         assert_eq!(batches.ready_at(0, BACKOFF), Some(BACKOFF));
-        let request = batches.drain(0, START).unwrap();
+        let request = batches.drain(0, START, START).unwrap();
         assert!(request.iter().map(|batch| batch.partition).eq([0, 2]));
         request
             .into_iter()
@@ -311,10 +331,10 @@ mod tests {
     #[test]
     fn failed_batches_reach_the_new_leader_in_order() {
         let mut batches = filled("--batch 1", &[0; 4]);
-        let first = batches.drain(0, START).unwrap().remove(0);
+        let first = batches.drain(0, START, START).unwrap().remove(0);
         assert_eq!(batches.ready_at(0, START), None);
         batches.acknowledge(first, START);
-        let [second, third] = [(); 2].map(|()| batches.drain(0, START).unwrap().remove(0));
+        let [second, third] = [(); 2].map(|()| batches.drain(0, START, START).unwrap().remove(0));
         assert!(!batches.is_retriable(&second, ErrorCode::OutOfOrderSequenceNumber));
         batches.retry(second, START);
         batches.set_leader(0, Some(1));
@@ -326,7 +346,7 @@ mod tests {
         assert!(batches.is_retriable(&third, ErrorCode::OutOfOrderSequenceNumber));
         batches.retry(third, START);
         for number in 1..4 {
-            let batch = batches.drain(1, BACKOFF).unwrap().remove(0);
+            let batch = batches.drain(1, BACKOFF, START).unwrap().remove(0);
             assert_eq!(batch.number, number);
             batches.acknowledge(batch, BACKOFF);
         }
@@ -336,7 +356,7 @@ mod tests {
     #[test]
     fn the_byte_limit_applies_to_the_encoded_batch() {
         let mut batches = filled("--batch-bytes 1MiB", &[0; 1024]);
-        let len = batches.drain(0, START).unwrap()[0].bytes.len();
+        let len = batches.drain(0, START, START).unwrap()[0].bytes.len();
         assert!((1_040_000..=1 << 20).contains(&len), "{len}");
     }
 }

@@ -7,15 +7,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_kafka::{ApiKey, FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use millrace_model::{Decompressor, ErrorCode, RecordBatch};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::application::ledger::{Member, State};
-use crate::kafka::{BACKOFF, Cluster, KafkaError, MAX_WAIT_MS, batches, check_error_code};
+use crate::application::plan::TopicPlan;
+use crate::kafka::{BACKOFF, Cluster, KafkaError, batches, check_error_code};
 use crate::options::StartFrom;
 use crate::transport::BATCH_LIMIT;
 
 /// Kafka's `fetch.max.bytes`.
 const MAX_BYTES: i32 = 50 << 20;
+
+/// Kafka's `max.poll.records`. An application that commits after each poll does so this often.
+const MAX_POLL_RECORDS: u64 = 500;
 
 /// The next offset of each assigned partition.
 pub(super) type Positions = BTreeMap<i32, AtomicU64>;
@@ -32,14 +37,22 @@ struct Fetcher {
     cluster: Cluster,
     member: Member,
     positions: Arc<Positions>,
+    /// Receives the partitions of each poll, if the member commits after them.
+    polls: Option<mpsc::Sender<Vec<i32>>>,
 }
 
 impl Fetchers {
-    pub(super) fn new(cluster: &Cluster, member: &Member, positions: &Arc<Positions>) -> Self {
+    pub(super) fn new(
+        cluster: &Cluster,
+        member: &Member,
+        positions: &Arc<Positions>,
+        polls: Option<mpsc::Sender<Vec<i32>>>,
+    ) -> Self {
         let fetcher = Fetcher {
             cluster: cluster.clone(),
             member: member.clone(),
             positions: Arc::clone(positions),
+            polls,
         };
         Self {
             fetcher,
@@ -97,7 +110,12 @@ impl Fetchers {
 
 impl Fetcher {
     fn topic(&self) -> &str {
-        &self.member.ledger.plan.topic(self.member.group()).name
+        &self
+            .member
+            .ledger
+            .plan
+            .topic_of_group(self.member.group())
+            .name
     }
 
     async fn fetch(
@@ -119,14 +137,20 @@ impl Fetcher {
             let epoch = request.session_epoch;
             let response = connection.call(request).await?;
             check_error_code(ApiKey::Fetch, response.error_code, None)?;
-            let mut changed = Vec::new();
+            let (mut changed, mut records) = (Vec::new(), 0);
             for data in response
                 .responses
                 .into_iter()
                 .flat_map(|topic| topic.partitions)
             {
                 changed.push(data.partition_index);
-                self.consume(data, &mut scratch)?;
+                records += self.consume(data, &mut scratch)?;
+            }
+            if let Some(polls) = &self.polls {
+                for _ in 0..records.div_ceil(MAX_POLL_RECORDS) {
+                    // If the coordinator is that far behind, a later commit covers this poll.
+                    let _ = polls.try_send(changed.clone());
+                }
             }
             request = match response.session_id {
                 0 => {
@@ -159,12 +183,15 @@ impl Fetcher {
             partitions: fetch_partitions.collect(),
             ..Default::default()
         };
+        let TopicPlan {
+            fetch, producers, ..
+        } = plan.topic_of_group(self.member.group());
         FetchRequest {
-            max_wait_ms: MAX_WAIT_MS,
-            min_bytes: 1,
+            max_wait_ms: fetch.max_wait.as_millis() as i32,
+            min_bytes: fetch.min_bytes as i32,
             max_bytes: MAX_BYTES,
             // The run aborts no transaction and ignores other producers, so nothing is filtered.
-            isolation_level: plan.transaction.is_some().into(),
+            isolation_level: producers.transaction.is_some().into(),
             session_epoch: 0,
             topics: if partitions.is_empty() {
                 Vec::new()
@@ -175,7 +202,9 @@ impl Fetcher {
         }
     }
 
-    fn consume(&self, data: PartitionData, scratch: &mut Decompressor) -> Result<(), KafkaError> {
+    /// Returns the number of records.
+    fn consume(&self, data: PartitionData, scratch: &mut Decompressor) -> Result<u64, KafkaError> {
+        let mut count = 0;
         check_error_code(ApiKey::Fetch, data.error_code, None)?;
         let position = self
             .positions
@@ -190,6 +219,7 @@ impl Fetcher {
                 self.member.record_position(partition, next);
                 continue;
             }
+            count += u64::from(batch.header.record_count);
             let (batch, mut result) = (RecordBatch::check(&batch.bytes)?, Ok(()));
             let records = batch
                 .records(scratch, BATCH_LIMIT)?
@@ -202,7 +232,7 @@ impl Fetcher {
             );
             result?;
         }
-        Ok(())
+        Ok(count)
     }
 
     /// Moves positions back into their logs, after retention or truncation.

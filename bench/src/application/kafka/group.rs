@@ -10,13 +10,15 @@ use millrace_kafka::{
     CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
     ConsumerProtocolTopicPartition, HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol,
     JoinGroupResponseMember, LeaveGroupRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestTopic, SyncGroupRequest,
-    SyncGroupRequestAssignment,
+    OffsetCommitRequestTopic, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchRequestTopic,
+    SyncGroupRequest, SyncGroupRequestAssignment,
 };
 use millrace_model::ErrorCode;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::fetcher::{Fetchers, Positions};
+use crate::application::Commits;
 use crate::application::ledger::Member;
 use crate::application::plan::TopicPlan;
 use crate::kafka::{Cluster, Coordinator, CoordinatorKey, KafkaError};
@@ -27,6 +29,9 @@ const TIMEOUT_MS: i32 = 30_000;
 /// The heartbeat interval, which bounds how late a member learns of a rebalance.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The commits that a member sends without waiting, as the Java consumer does.
+const MAX_PENDING_COMMITS: usize = 100;
+
 /// Joins the group and consumes until the member's departure.
 pub(in crate::application) async fn consume(
     cluster: &Cluster,
@@ -35,7 +40,7 @@ pub(in crate::application) async fn consume(
     let (plan, group) = (&member.ledger.plan, member.group());
     let mut session = Session {
         member,
-        topic: plan.topic(group),
+        topic: plan.topic_of_group(group),
         coordinator: Coordinator::new(cluster, CoordinatorKey::Group(plan.name(group))),
         group_id: plan.name(group),
         member_id: String::new(),
@@ -51,10 +56,12 @@ pub(in crate::application) async fn consume(
             }
         };
         let _assignment = member.assign(positions.len());
-        let mut fetchers = Fetchers::new(cluster, member, &positions);
+        let (sender, polls) = mpsc::channel(MAX_PENDING_COMMITS);
+        let sender = (plan.groups[group].commits == Commits::EachFetch).then_some(sender);
+        let mut fetchers = Fetchers::new(cluster, member, &positions, sender);
         let interruption = tokio::select! {
             Err(error) = fetchers.run() => Some(error),
-            Err(error) = session.maintain(&positions) => Some(error),
+            Err(error) = session.maintain(&positions, polls) => Some(error),
             () = &mut departure => None,
         };
         fetchers.stop().await;
@@ -207,16 +214,32 @@ impl Session<'_> {
     }
 
     /// Sends heartbeats and commits until one fails, as it does when a rebalance starts.
-    async fn maintain(&mut self, positions: &Positions) -> Result<Infallible, KafkaError> {
-        let interval = self.member.ledger.plan.commit_interval;
+    async fn maintain(
+        &mut self,
+        positions: &Positions,
+        mut polls: mpsc::Receiver<Vec<i32>>,
+    ) -> Result<Infallible, KafkaError> {
+        let interval = match self.member.ledger.plan.groups[self.member.group()].commits {
+            Commits::EachFetch => Commits::Never.interval(),
+            commits => commits.interval(),
+        };
         let (mut heartbeat_at, mut commit_at) = (
             Instant::now() + HEARTBEAT_INTERVAL,
             Instant::now() + interval,
         );
         loop {
-            tokio::time::sleep_until(heartbeat_at.min(commit_at)).await;
+            let mut pending = Vec::new();
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(heartbeat_at.min(commit_at)) => {}
+                1.. = polls.recv_many(&mut pending, MAX_PENDING_COMMITS) => {
+                    self.commit_polls(positions, pending).await?;
+                    continue;
+                }
+            }
             if commit_at < heartbeat_at {
-                commit_at = Instant::now() + interval;
+                // The timer's rounding does not lower the rate, and a stall is not made up for.
+                commit_at = (commit_at + interval).max(Instant::now());
                 self.commit(positions).await?;
                 continue;
             }
@@ -237,15 +260,41 @@ impl Session<'_> {
         if positions.is_empty() {
             return Ok(());
         }
-        let partitions =
-            positions
-                .iter()
-                .map(|(partition, position)| OffsetCommitRequestPartition {
-                    partition_index: *partition,
-                    committed_offset: position.load(Ordering::Relaxed).cast_signed(),
-                    ..Default::default()
-                });
-        let request = OffsetCommitRequest {
+        let request = self.commit_request(positions, positions.keys());
+        self.coordinator.call(request, commit_error).await?;
+        self.count_commits(1);
+        Ok(())
+    }
+
+    /// Sends a commit for each poll at once. After a failure, one commit with retries replaces them.
+    async fn commit_polls(
+        &mut self,
+        positions: &Positions,
+        polls: Vec<Vec<i32>>,
+    ) -> Result<(), KafkaError> {
+        let requests = polls
+            .iter()
+            .map(|it| self.commit_request(positions, it.iter()));
+        match self.coordinator.pipeline(requests.collect()).await {
+            Ok(responses) if responses.iter().all(|it| commit_error(it) == 0) => {
+                self.count_commits(responses.len() as u64);
+                Ok(())
+            }
+            _ => self.commit(positions).await,
+        }
+    }
+
+    fn commit_request<'p>(
+        &self,
+        positions: &Positions,
+        partitions: impl Iterator<Item = &'p i32>,
+    ) -> OffsetCommitRequest {
+        let partitions = partitions.map(|partition| OffsetCommitRequestPartition {
+            partition_index: *partition,
+            committed_offset: positions[partition].load(Ordering::Relaxed).cast_signed(),
+            ..Default::default()
+        });
+        OffsetCommitRequest {
             group_id: self.group_id.clone(),
             generation_id_or_member_epoch: self.generation,
             member_id: self.member_id.clone(),
@@ -255,17 +304,13 @@ impl Session<'_> {
                 ..Default::default()
             }],
             ..Default::default()
-        };
-        let committed = self.coordinator.call(request, |response| {
-            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions
-                .map(|partition| partition.error_code)
-                .find(|code| *code != 0)
-                .unwrap_or(0)
-        });
-        committed.await?;
-        self.member.account().events.commits += u64::from(self.member.ledger.is_measuring());
-        Ok(())
+        }
+    }
+
+    fn count_commits(&self, commits: u64) {
+        if self.member.ledger.is_measuring() {
+            self.member.account().events.commits += commits;
+        }
     }
 
     async fn leave(&mut self) -> Result<(), KafkaError> {
@@ -280,4 +325,10 @@ impl Session<'_> {
             .await;
         result.map(drop).or_else(|error| self.recover(error))
     }
+}
+
+fn commit_error(response: &OffsetCommitResponse) -> i16 {
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut codes = partitions.map(|partition| partition.error_code);
+    codes.find(|code| *code != 0).unwrap_or(0)
 }

@@ -20,16 +20,17 @@ pub(super) async fn register(
     plan: &Plan,
     producer: usize,
 ) -> Result<(Option<ProducerStamp>, Option<Transactions>), KafkaError> {
-    if !plan.idempotent {
+    let settings = &plan.topic(producer).producers;
+    if !settings.idempotent {
         return Ok((None, None));
     }
-    let id = plan.transaction.map(|_| plan.name(producer));
+    let id = settings.transaction.map(|_| plan.name(producer));
     let mut coordinator = Coordinator::new(
         cluster,
         id.clone()
             .map_or(CoordinatorKey::ProducerId, CoordinatorKey::Transaction),
     );
-    let length = plan.transaction.unwrap_or_default();
+    let length = settings.transaction.unwrap_or_default();
     let request = InitProducerIdRequest {
         transactional_id: id.clone(),
         transaction_timeout_ms: (TIMEOUT + length)

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use super::accumulator::{Accumulator, Batch};
 use super::identity::{Transactions, register};
+use crate::application::ProducerSettings;
 use crate::application::ledger::Ledger;
 use crate::application::source::Source;
 use crate::application::timer::Timer;
@@ -31,6 +32,7 @@ pub(crate) struct Producer {
     transactions: Option<Transactions>,
     brokers: Vec<Broker>,
     is_refreshing: bool,
+    slack: Duration,
     /// The in-flight limit bounds both this channel and those of the brokers.
     events: mpsc::UnboundedReceiver<Event>,
     notify: mpsc::UnboundedSender<Event>,
@@ -72,6 +74,7 @@ impl Producer {
             transactions,
             brokers: Vec::new(),
             is_refreshing: false,
+            slack: ledger.plan.slack(index),
             events,
             notify,
             tasks: JoinSet::new(),
@@ -124,12 +127,12 @@ impl Producer {
             let next_due = source
                 .due(now)
                 .filter(|_| !is_closing && self.batches.has_room());
-            let linger = next_due.map_or(Duration::ZERO, |_| self.ledger.plan.linger);
+            let linger = next_due.map_or(Duration::ZERO, |_| self.settings().linger);
             let next_request = self.send_ready(now, linger)?;
             let next_fill = next_due.map(|due| match due <= now {
                 true => now,
                 // Slack beyond the end of the schedule would lower the reported rate.
-                false => (due + self.slack()).min(source.end()),
+                false => (due + self.slack).min(source.end()),
             });
             let wake = [
                 next_request,
@@ -149,19 +152,12 @@ impl Producer {
         self.transactions.as_ref()?.commit_at
     }
 
-    /// Returns how long due records may stay in the source, which saves a wake-up for each. They
-    /// would linger anyway, unless they fill a batch.
-    fn slack(&self) -> Duration {
-        let plan = &self.ledger.plan;
-        let records = plan.batch_bytes / plan.size.to / 8 * plan.producers;
-        let eighth_of_batch = plan
-            .rate
-            .map(|rate| Duration::from_secs(records as u64) / rate.get());
-        plan.linger.min(eighth_of_batch.unwrap_or_default())
+    fn settings(&self) -> &ProducerSettings {
+        &self.ledger.plan.topic(self.index).producers
     }
 
     async fn fill(&mut self, source: &mut Source, now: Duration) -> Result<(), BenchError> {
-        let (timestamp, slack, mut appended) = (payload::now(), self.slack(), 0);
+        let (timestamp, slack, mut appended) = (payload::now(), self.slack, 0);
         while appended < RECORDS_PER_TURN
             && self.batches.has_room()
             && let Some(mut record) = source.take(now)
@@ -186,15 +182,16 @@ impl Producer {
         linger: Duration,
     ) -> Result<Option<Duration>, BenchError> {
         let mut next: Option<Duration> = None;
+        let in_flight = self.batches.max_in_flight;
         for broker in 0..self.brokers.len() {
-            while self.brokers[broker].in_flight.len() < self.ledger.plan.in_flight
+            while self.brokers[broker].in_flight.len() < in_flight
                 && let Some(at) = self.batches.ready_at(broker, linger)
             {
                 if at > now {
                     next = Some(next.map_or(at, |next| next.min(at)));
                     break;
                 }
-                let batches = self.batches.drain(broker, now)?;
+                let batches = self.batches.drain(broker, now, linger)?;
                 self.send(broker, batches);
             }
         }
@@ -202,12 +199,12 @@ impl Producer {
     }
 
     fn send(&mut self, broker: usize, batches: Vec<Batch>) {
-        let plan = &self.ledger.plan;
+        let topic = self.ledger.plan.topic(self.index);
         let data = batches.iter().map(|batch| PartitionProduceData {
             index: batch.partition as i32,
             records: Some(batch.bytes.clone()),
         });
-        let mut request = produce_request(&plan.topic(self.index).name, plan.acks, data.collect());
+        let mut request = produce_request(&topic.name, topic.producers.acks, data.collect());
         request.transactional_id = self
             .transactions
             .as_ref()
