@@ -462,6 +462,12 @@ fn scaling_chart(reports: &[SuiteReport]) -> Chart {
             .limits
             .as_ref()
             .and_then(|it| item(it, Probe::Write)?.megabytes_per_second);
+        // A distant limit would flatten the other lines.
+        let is_near = |disk: &f64| {
+            let mut peaks = report.scaling.iter();
+            peaks.any(|it| 2.0 * it.megabytes_per_second >= *disk)
+        };
+        let disk = disk.filter(is_near);
         lines.push(line("limit of the disk", 2, Stroke::Dotted, &|_| disk));
     }
     lines.retain(|line| !line.points.is_empty());
