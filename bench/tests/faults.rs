@@ -47,6 +47,10 @@ fn conflicting_options_have_a_distinct_exit_code() {
         ("produce --no-such-option", "--no-such-option"),
         ("produce --payload file:/nowhere --duration 1s", "/nowhere"),
         ("produce --data-dir /nowhere/at/all", "/nowhere/at/all"),
+        ("suite --data-dir /nowhere --html /dev/null", "/nowhere"),
+        ("suite --data-dir /proc --html /dev/null", "the suite needs"),
+        ("suite --data-dir . --html /nowhere/page", "--html"),
+        ("capture --kafka 127.0.0.1:9 --duration 0", "--duration"),
     ] {
         let (code, report, stderr) = run(line);
         assert_eq!(code, Some(2), "{line}: {stderr}");

@@ -19,6 +19,10 @@ use crate::window::Clock;
 /// Timeout for the members to commit and leave their groups.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The error of a run that ended while the broker was overloaded or unavailable.
+pub(crate) const STILL_WAITING: &str =
+    "producers were still waiting for the broker when the run ended";
+
 /// Selects every `nodes`-th client, starting at `node`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Share {
@@ -62,6 +66,8 @@ pub(crate) struct Status {
     /// Records including the warm-up.
     pub(super) all_acked: u64,
     pub(super) all_delivered: u64,
+    /// The deliveries that all acknowledged records lead to.
+    pub(super) all_expected: u64,
     /// The highest acknowledgement latency since the previous status.
     pub(super) slowest: Duration,
     /// Producers that have not ended.
@@ -79,6 +85,7 @@ impl Status {
         self.delivered += other.delivered;
         self.all_acked += other.all_acked;
         self.all_delivered += other.all_delivered;
+        self.all_expected += other.all_expected;
         self.slowest = self.slowest.max(other.slowest);
         self.producers += other.producers;
         self.membership.add(&other.membership);
@@ -87,8 +94,8 @@ impl Status {
     }
 
     /// Returns the lag of all groups together, in records.
-    pub(super) fn lag(&self, groups: usize) -> u64 {
-        (self.all_acked * groups as u64).saturating_sub(self.all_delivered)
+    pub(super) fn lag(&self) -> u64 {
+        self.all_expected.saturating_sub(self.all_delivered)
     }
 }
 
@@ -97,6 +104,8 @@ impl Status {
 pub(crate) struct Outcome {
     pub(super) tally: ClientResults,
     pub(super) events: Events,
+    /// The deliveries that the measured and acknowledged records lead to.
+    pub(super) expected: u64,
     /// By group and partition.
     pub(super) positions: Vec<Vec<u64>>,
     /// Whether every producer reached the end of its schedule and committed.
@@ -107,6 +116,7 @@ impl Outcome {
     pub(super) fn add(&mut self, other: &Self) {
         self.tally.merge(&other.tally);
         self.events.add(&other.events);
+        self.expected += other.expected;
         merge_positions(&mut self.positions, &other.positions);
         self.is_complete &= other.is_complete;
     }
@@ -141,7 +151,7 @@ impl Node {
         let mut threads = ClientThreads::start()?;
         let local_indexes = |count| (share.node..count).step_by(share.nodes);
         let (mut producers, mut members) = (JoinSet::new(), JoinSet::new());
-        for index in local_indexes(ledger.plan.producers) {
+        for index in local_indexes(ledger.plan.producers.len()) {
             let source = Source::new(&ledger, index);
             let (thread, ledger) = (threads.assign(), Arc::clone(&ledger));
             match endpoint.clone() {
@@ -158,16 +168,8 @@ impl Node {
             };
         }
         for index in local_indexes(ledger.plan.full_membership().members) {
-            members.spawn_on(
-                consume(
-                    endpoint.clone(),
-                    Member {
-                        ledger: Arc::clone(&ledger),
-                        index,
-                    },
-                ),
-                threads.assign(),
-            );
+            let member = consume(endpoint.clone(), Member::new(&ledger, index));
+            members.spawn_on(member, threads.assign());
         }
         Ok(Self {
             ledger,
@@ -203,8 +205,7 @@ impl Node {
         }
         let is_complete = self.producers.is_empty() && self.ledger.status().failure.is_none();
         if !self.producers.is_empty() {
-            self.ledger
-                .fail("producers were still waiting for the broker when the run ended");
+            self.ledger.fail(STILL_WAITING);
         }
         self.ledger.finish();
         let leaving = async {
@@ -239,7 +240,7 @@ fn record_failure(ledger: &Ledger, result: Result<Result<(), BenchError>, tokio:
 
 /// Runs a member, which joins again after each departure.
 async fn consume(endpoint: Endpoint, member: Member) -> Result<(), BenchError> {
-    if member.ledger.plan.producers == 0 {
+    if member.ledger.plan.producers.is_empty() {
         member.ledger.started().await;
     }
     while !member.ledger.is_finished() {

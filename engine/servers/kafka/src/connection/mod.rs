@@ -44,6 +44,7 @@ use millrace_kafka::{ApiKey, Request, Response};
 use millrace_model::ShardId;
 use millrace_net::TcpConnection;
 use millrace_net::task_watch::{Work, named};
+use millrace_operations::observe::workload::RequestRecorder;
 use millrace_runtime::sleep;
 use millrace_security::rules::PermissionCache;
 use millrace_security::sasl::Admission;
@@ -444,6 +445,8 @@ impl Connection {
             stats.record_request(header.client_id.as_deref(), &request, received_at);
             self.attribute_request(stats, &request, len);
         }
+        let recorder = self.shard.service::<RequestRecorder>();
+        recorder.record(&self.shard, &request, self.socket.peer(), received_at);
         let is_fetch = returns_records(header.api);
         if matches!(&request, Request::Fetch(fetch) if fetch::is_in_session(fetch)) {
             self.handoff.borrow_mut().has_session = true;
