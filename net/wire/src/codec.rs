@@ -209,26 +209,27 @@ fn within_limit(archive: AlignedVec) -> Result<AlignedVec, EncodeError> {
 pub(crate) fn from_archive<M>(bytes: &[u8]) -> Result<M, DecodeError>
 where
     M: Archive,
-    M::Archived: for<'a> CheckBytes<HighValidator<'a, rancor::BoxedError>>
-        + Deserialize<M, HighDeserializer<rancor::BoxedError>>,
+    M::Archived: for<'a> CheckBytes<HighValidator<'a, rancor::Error>>
+        + Deserialize<M, HighDeserializer<rancor::Error>>,
 {
     // An archive is read in place and network chunks are unaligned, so copy first.
     let mut aligned = AlignedVec::<16>::with_capacity(bytes.len());
     aligned.extend_from_slice(bytes);
-    rkyv::from_bytes::<M, rancor::BoxedError>(&aligned).map_err(|error| {
-        let root = Layout::new::<M::Archived>();
-        explain(type_name::<M>(), root, bytes.len(), &error)
-    })
+    rkyv::from_bytes::<M, rancor::Error>(&aligned)
+        .map_err(|_| explain(type_name::<M>(), Layout::new::<M::Archived>(), bytes.len()))
 }
 
-/// Describes what a message of `len` bytes should have looked like.
-fn explain(path: &str, root: Layout, len: usize, error: &rancor::BoxedError) -> DecodeError {
+/// Describes what a message of `len` bytes should have looked like. rkyv's own text is not passed on,
+/// because it has addresses of the heap.
+fn explain(path: &str, root: Layout, len: usize) -> DecodeError {
     let name = path.rsplit("::").next().unwrap_or(path);
     let (size, align) = (root.size(), root.align());
     DecodeError::Archive(match len < size || !len.is_multiple_of(align) {
         true => {
             format!("{name} has {len} bytes, expected a multiple of {align} and at least {size}")
         }
-        false => format!("expected the last {size} of its {len} bytes to be a {name}: {error}"),
+        false => format!(
+            "expected the last {size} of its {len} bytes to be a {name} with valid tags, strings and relative pointers"
+        ),
     })
 }

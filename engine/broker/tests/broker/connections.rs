@@ -33,7 +33,7 @@ async fn hundreds_of_connections_produce_to_one_partition() {
     assert_eq!(consume_all(&client, "t").await.len(), CONNECTIONS);
 }
 
-/// More than a connection's initial stream limit. A producer has one stream per partition.
+/// More than a connection's initial stream limit. Earlier clients have one stream per partition.
 const STREAMS_PER_CONNECTION: usize = 2_500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

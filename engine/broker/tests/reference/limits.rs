@@ -37,6 +37,8 @@ partitions that a shard remembers | engine/servers/kafka/src/fetch/session.rs | 
 size of a client's metrics | engine/servers/kafka/src/telemetry/mod.rs | MAX_MESSAGE
 size of a native control | net/wire/src/lib.rs | MAX_MESSAGE_LEN
 streams of a native connection | engine/servers/native/src/stream_limit.rs | MAX_STREAMS
+channels of a native stream | net/wire/src/channels.rs | MAX_CHANNELS
+channels of a shard | engine/servers/native/src/channels.rs | MAX_SHARD_CHANNELS
 bytes of a group id | engine/machines/groups/src/validation.rs | MAX_NAME_LEN
 bytes of a group id | engine/machines/transactions/src/request.rs | MAX_NAME_LEN
 topics of a share consumer | engine/machines/groups/src/share/mod.rs | MAX_SHARE_TOPICS

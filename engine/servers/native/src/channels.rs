@@ -4,7 +4,8 @@
 //! One task serves the whole stream. It polls the reader, then the channels that have work, and
 //! then the writer, so everything that became ready together leaves in one write.
 //!
-//! **Invariant:** each opened channel gets exactly one `Closed` record, which is its last.
+//! **Invariant:** each opened channel gets exactly one `Closed` record, which is its last, unless
+//! the stream is reset.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -34,7 +35,7 @@ use super::connections::{NativeConnection, NativeConnections};
 use super::frames::StreamReader;
 use super::stream::{AbortReason, finish, reset};
 
-/// Maximum open channels per shard. One takes about 2 KiB, so this bounds them to 512 MiB.
+/// Maximum open channels per shard. One takes 1 to 4 KiB, and twice that if it is forwarded.
 const MAX_SHARD_CHANNELS: usize = 256 * 1024;
 
 /// The reader pauses while this many records wait for a client that does not read them.
@@ -56,6 +57,8 @@ pub(super) struct Channel<S> {
     pub(super) log: LogId,
     /// Ends the channel's work. The code is `None` if the client has closed it.
     pub(super) ended: Signal<ErrorCode>,
+    /// The explanation, if the client has caused the end by a mistake.
+    reason: Cell<Option<Box<str>>>,
     pub(super) state: S,
 }
 
@@ -124,6 +127,7 @@ impl<'a, S> Channels<'a, S> {
             id,
             log,
             ended,
+            reason: Cell::new(None),
             state,
         });
         self.open.borrow_mut().insert(id, Rc::clone(&channel));
@@ -280,6 +284,19 @@ impl<'a, S> Channels<'a, S> {
     }
 }
 
+impl<S> Channel<S> {
+    pub(super) fn fail(&self, code: ErrorCode, reason: String) {
+        self.reason.set(Some(reason.into()));
+        self.ended.raise(code);
+    }
+
+    /// Waits for [`Self::ended`].
+    pub(super) async fn end_reason(&self) -> Rejection {
+        let code = self.ended.wait().await;
+        Rejection::new(code, String::from(self.reason.take().unwrap_or_default()))
+    }
+}
+
 impl<S> Drop for Channels<'_, S> {
     fn drop(&mut self) {
         let open = self.open.borrow().len();
@@ -345,6 +362,9 @@ impl StreamFailure {
         let message = match &self {
             Self::Aborted(AbortReason::Disconnected) => return Err(AbortReason::Disconnected),
             Self::Aborted(AbortReason::Drain) => "the broker is shutting down".to_owned(),
+            Self::Aborted(AbortReason::Reset(ErrorCode::CorruptMessage)) => {
+                "the stream ends within a record, expected the rest of it".to_owned()
+            }
             Self::Aborted(AbortReason::Reset(_)) => String::new(),
             Self::Malformed(error) => error.to_string(),
         };

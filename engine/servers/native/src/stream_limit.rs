@@ -1,6 +1,6 @@
 //! The limit on open streams per connection. It starts low, because quinn reserves memory for every
-//! allowed stream, and grows with use. A producer has one stream per partition, so some clients
-//! need thousands.
+//! allowed stream, and grows with use. Clients of earlier releases have one stream per partition, so
+//! some need thousands.
 
 use std::cell::Cell;
 use std::rc::Rc;

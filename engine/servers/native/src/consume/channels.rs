@@ -3,6 +3,7 @@
 //! A channel reads its log only while both it and the stream have credit, and it has a turn. The
 //! turns bound the frames that were read but not yet written, however many partitions have a
 //! backlog. Channels at the end of their log have turns of their own, so they do not wait for those.
+//! The owner of a forwarded channel reads ahead without credit, as it does for a forwarded stream.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -142,7 +143,7 @@ impl Stream<'_> {
 
     async fn run(&self, channel: Rc<Channel<Credit>>, open: ConsumeOpen, source: ReadSource) {
         let isolation = self.isolation;
-        let ended = async { Rejection::new(channel.ended.wait().await, "") };
+        let ended = channel.end_reason();
         let pushing = self.until_failure(&channel, open, ConsumeOptions { source, isolation });
         let reason = or(ended, pushing).await;
         self.channels.remove(channel.id, reason);

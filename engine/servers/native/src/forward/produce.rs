@@ -29,6 +29,10 @@ use crate::produce::{AckLane, Appender, MAX_UNACKNOWLEDGED_FRAMES, ReceivedFrame
 /// not take the memory of the receiving shard.
 const WINDOW: usize = 256 << 10;
 
+/// It also pauses while its frames hold the shard's budget divided by this. They do so until they are
+/// acknowledged, which a slow follower can delay.
+const BUDGET_SHARE: usize = 8;
+
 /// The receiving shard's end of a forwarded produce stream.
 pub(crate) struct ProduceLink(Rc<LinkState>);
 
@@ -39,11 +43,14 @@ struct LinkState {
     frames: RefCell<VecDeque<AwaitedOutcome>>,
     /// Bytes that the owner has not reported as taken.
     in_transit: Cell<usize>,
+    /// Bytes that have no outcome yet.
+    unsettled: Cell<usize>,
+    max_unsettled: usize,
     window_opened: Notify,
     owner_ended: Signal<ErrorCode>,
 }
 
-type AwaitedOutcome = (Rc<dyn Settle>, LaneSlot, Option<Permit>);
+type AwaitedOutcome = (Rc<dyn Settle>, LaneSlot, usize, Option<Permit>);
 
 type OwnerEnd = Duplex<Report, ForwardedFrame>;
 
@@ -95,6 +102,8 @@ impl ProduceLink {
             owner,
             frames: RefCell::default(),
             in_transit: Cell::default(),
+            unsettled: Cell::default(),
+            max_unsettled: shard.budget().limit() / BUDGET_SHARE,
             window_opened: Notify::default(),
             owner_ended: Signal::default(),
         });
@@ -109,7 +118,9 @@ impl ProduceLink {
         if let Some(code) = state.owner_ended.raised() {
             return lane.settle(slot, Outcome::rejected(code, Default::default()));
         }
-        let waiting = (Rc::clone(lane) as _, slot, frame.memory);
+        let len = frame.len();
+        state.unsettled.update(|it| it + len);
+        let waiting = (Rc::clone(lane) as _, slot, len, frame.memory);
         state.frames.borrow_mut().push_back(waiting);
         let forwarded = ForwardedFrame {
             chunks: frame.chunks,
@@ -120,7 +131,7 @@ impl ProduceLink {
             .in_transit
             .set(state.in_transit.get() + forwarded.len());
         state.owner.send(forwarded);
-        while state.in_transit.get() >= WINDOW {
+        while state.in_transit.get() >= WINDOW || state.unsettled.get() > state.max_unsettled {
             state.window_opened.notified().await;
         }
     }
@@ -151,8 +162,8 @@ impl LinkState {
         let code = ErrorCode::UnknownTopicOrPartition;
         self.owner_ended.raise(code);
         self.open_window(self.in_transit.get());
-        for (lane, slot, _memory) in self.frames.take() {
-            lane.settle(slot, Outcome::rejected(code, Default::default()));
+        while !self.frames.borrow().is_empty() {
+            self.settle_next(Outcome::rejected(code, Default::default()));
         }
     }
 
@@ -163,7 +174,9 @@ impl LinkState {
 
     fn settle_next(&self, outcome: Outcome) {
         let first = self.frames.borrow_mut().pop_front();
-        let (lane, slot, _memory) = first.expect("the owner answers each frame once");
+        let (lane, slot, len, _memory) = first.expect("the owner answers each frame once");
+        self.unsettled.update(|it| it - len);
+        self.window_opened.notify();
         lane.settle(slot, outcome);
     }
 }

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use futures_lite::future::{or, poll_once};
-use millrace_model::{ErrorCode, FRAME_HEADER_LEN, LogId};
+use millrace_model::{ErrorCode, FRAME_HEADER_LEN, FrameError, FrameHeader, LogId};
 use millrace_net::TimeSlice;
 use millrace_net::transport::SendStream;
 use millrace_operations::operations::names::Operation;
@@ -135,7 +135,11 @@ pub(crate) async fn serve(
         let result = until_drain(&shard, stream.read(&mut receiver, &work)).await;
         result.inspect_err(|failure| receiver.reader.incoming.stop(failure.code()))
     };
-    let metrics = AckMetrics::new(shard.metrics(), connection.address());
+    let metrics = AckMetrics::new(
+        shard.metrics(),
+        connection.address(),
+        connection.client_id(),
+    );
     let record_metrics = || {
         let (outcomes, logs) = &mut *stream.outcomes.unwritten.borrow_mut();
         metrics.record(outcomes, logs.drain(..));
@@ -214,18 +218,21 @@ impl Stream<'_> {
                 true => receiver.reader.header(channel.log).await?,
                 false => None,
             };
-            let header = header.and_then(Result::ok).filter(|it| it.len() == len);
             let target = channel.state.target.get();
-            match (header, target.filter(|_| !channel.state.is_closing.get())) {
-                (Some(header), Some((_, max_len))) => {
+            let target = target.filter(|_| !channel.state.is_closing.get());
+            match (check_header(header, len), target) {
+                (Ok(header), Some((_, max_len))) => {
                     let frame = receiver
                         .receive(&header, channel.log.topic, *max_len)
                         .await?;
                     let is_open = channel.ended.raised().is_none();
                     return Ok(is_open.then_some((channel, Arrival { len, frame })));
                 }
-                (None, _) => channel.ended.raise(ErrorCode::CorruptMessage),
-                (_, None) => channel.ended.raise(ErrorCode::InvalidRequest),
+                (Err(reason), _) => channel.fail(ErrorCode::CorruptMessage, reason),
+                (_, None) => {
+                    let reason = "expected frames only after ProduceOpened and before Close";
+                    channel.fail(ErrorCode::InvalidRequest, reason.to_owned());
+                }
             }
         }
         receiver.quota.spend(len);
@@ -273,7 +280,7 @@ impl Stream<'_> {
 
     /// Opens a channel, waits for its end and closes it.
     async fn run(&self, channel: Rc<Channel<Producer>>) {
-        let ended = async { Rejection::new(channel.ended.wait().await, "") };
+        let ended = channel.end_reason();
         let reason = or(ended, self.until_failure(&channel)).await;
         channel.ended.raise(reason.code);
         let Producer { acks, is_busy, .. } = &channel.state;
@@ -335,6 +342,28 @@ impl Stream<'_> {
             is_closing: Cell::new(false),
             uncredited: Cell::new(0),
         }
+    }
+}
+
+/// Checks that a `Frames` record of `len` bytes has exactly one frame.
+fn check_header(
+    header: Option<Result<FrameHeader, FrameError>>,
+    len: usize,
+) -> Result<FrameHeader, String> {
+    match header {
+        Some(Ok(header)) if header.len() == len => Ok(header),
+        Some(Ok(header)) => {
+            let frame_len = header.len();
+            Err(format!(
+                "Frames has {len} bytes, expected one frame, which has {frame_len}"
+            ))
+        }
+        Some(Err(error)) => Err(format!(
+            "expected a frame of the channel's partition: {error}"
+        )),
+        None => Err(format!(
+            "expected a frame header of {FRAME_HEADER_LEN} bytes"
+        )),
     }
 }
 

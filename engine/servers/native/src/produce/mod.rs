@@ -150,7 +150,11 @@ pub(super) async fn serve(
         stream: &stream,
         log,
         acks,
-        metrics: AckMetrics::new(shard.metrics(), caller.address),
+        metrics: AckMetrics::new(
+            shard.metrics(),
+            caller.address,
+            caller.client_id.map(Rc::from),
+        ),
         watch: shard.stalls().watch(),
         send: &mut send,
     };

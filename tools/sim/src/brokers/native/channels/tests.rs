@@ -138,13 +138,10 @@ fn a_partition_with_a_paused_follower_waits_alone() {
         let producer = producer(&bystanders.producing, script.disturbed).await;
         script.act(|it| it.world.pause(ProcessId(2))).await;
         let frame = filler_frame(script.disturbed, LONG_RECORD_LEN);
-        // The owner takes twice its memory, because it releases a frame once that is written.
-        // Another shard holds it until the acknowledgement, so it gets half its memory.
-        let len = match producer.opened().await {
-            Some(Ok(ChannelRecord::ProduceOpened(it))) if it.on_owning_shard => 16 << 20,
-            _ => 4 << 20,
-        };
-        let frames = len / frame.len() as u64;
+        producer.opened().await;
+        // This is twice the shard's memory. The owner releases a frame once that is written, but
+        // another shard holds it until the acknowledgement.
+        let frames = (16 << 20) / frame.len() as u64;
         for _ in 0..frames {
             producer.send(&frame).await.expect("the channel is open");
         }
