@@ -3,25 +3,27 @@
 
 use std::time::{Duration, Instant};
 
-/// The most linger time that is spent between rounds. A partition with batches in flight waits for
+/// The most linger time that a round waits. A partition with batches in flight waits for
 /// the rest by itself, so that a long linger time does not delay the others.
-const MAX_SPACING: Duration = Duration::from_millis(5);
+const MAX_LINGER: Duration = Duration::from_millis(5);
 
-/// The time between rounds while too many are unanswered. Batches then grow instead of queueing up at
+/// The wait of a round while too many are unanswered. Batches then grow instead of queueing up at
 /// an overloaded broker. It is finite, because the cause may be a few slow partitions.
-const UNANSWERED_SPACING: Duration = Duration::from_millis(25);
+const UNANSWERED_WAIT: Duration = Duration::from_millis(25);
+
+/// The mean delay of a timer that rounds up to a millisecond.
+const TIMER_DELAY: Duration = Duration::from_micros(500);
 
 #[derive(Debug)]
 pub(super) struct Rounds {
-    spacing: Duration,
+    linger: Duration,
     max_unanswered: u64,
-    last_at: Instant,
     /// The number of the last round, and of the latest one that has any acknowledgement.
     sent: u64,
     answered: u64,
     in_flight: usize,
-    /// Whether a batch waits that arrived while others were in flight.
-    is_lingering: bool,
+    /// When the first waiting batch arrived, if others were in flight.
+    lingering_since: Option<Instant>,
 }
 
 /// The rounds of a partition's unacknowledged batches. Only the latest ones are kept, which makes a
@@ -33,36 +35,42 @@ pub(super) struct InFlight {
     acknowledged: usize,
 }
 
-/// Returns the part of `linger` that is not spent between rounds.
+/// Returns the part of `linger` that a round does not wait.
 pub(super) fn partition_linger(linger: Duration) -> Duration {
-    linger.saturating_sub(MAX_SPACING)
+    linger.saturating_sub(MAX_LINGER)
 }
 
 impl Rounds {
     /// One partition alone, with `max_in_flight` batches, never slows the rounds down.
-    pub(super) fn new(linger: Duration, max_in_flight: usize, now: Instant) -> Self {
+    pub(super) fn new(linger: Duration, max_in_flight: usize) -> Self {
         Self {
-            spacing: linger.min(MAX_SPACING),
+            linger: linger.min(MAX_LINGER),
             max_unanswered: max_in_flight as u64,
-            last_at: now,
             sent: 0,
             answered: 0,
             in_flight: 0,
-            is_lingering: false,
+            lingering_since: None,
         }
     }
 
     /// Returns the time of the round for the batches that now wait.
-    pub(super) fn due_at(&mut self) -> Instant {
-        self.is_lingering |= self.in_flight > 0;
-        let unanswered = self.sent.saturating_sub(self.answered);
-        match self.is_lingering {
-            false => self.last_at,
-            true if self.in_flight > 0 && unanswered > self.max_unanswered => {
-                self.last_at + UNANSWERED_SPACING
-            }
-            true => self.last_at + self.spacing,
+    pub(super) fn due_at(&mut self, now: Instant) -> Instant {
+        if self.in_flight > 0 {
+            self.lingering_since.get_or_insert(now);
         }
+        let Some(since) = self.lingering_since else {
+            return now;
+        };
+        let unanswered = self.sent.saturating_sub(self.answered);
+        match self.in_flight > 0 && unanswered > self.max_unanswered {
+            true => since + UNANSWERED_WAIT,
+            false => since + self.linger,
+        }
+    }
+
+    /// Returns how early a round may be sent, which makes up for late timers.
+    pub(super) fn tolerance(&self) -> Duration {
+        (self.linger / 4).min(TIMER_DELAY)
     }
 
     /// Records a batch, which counts as part of the next round.
@@ -72,9 +80,10 @@ impl Rounds {
         self.in_flight += 1;
     }
 
-    pub(super) fn record_round(&mut self, now: Instant) {
-        (self.last_at, self.is_lingering) = (now, false);
-        self.sent += 1;
+    /// Ends the wait. A round without a batch does not count.
+    pub(super) fn record_round(&mut self, has_batches: bool) {
+        self.lingering_since = None;
+        self.sent += u64::from(has_batches);
     }
 
     /// Records that a partition's oldest batch was acknowledged or has left the session.
@@ -101,10 +110,10 @@ mod tests {
     /// Sends one round to each of `partitions`.
     fn after_rounds(linger: Duration, partitions: &mut [InFlight]) -> (Rounds, Instant) {
         let now = Instant::now();
-        let mut rounds = Rounds::new(linger, 5, now);
+        let mut rounds = Rounds::new(linger, 5);
         for partition in partitions {
             rounds.record_sent(partition);
-            rounds.record_round(now);
+            rounds.record_round(true);
         }
         (rounds, now)
     }
@@ -114,20 +123,20 @@ mod tests {
         let mut partitions = [InFlight::default()];
         let (mut rounds, now) = after_rounds(2 * MS, &mut partitions);
         rounds.record_settled(&mut partitions[0]);
-        assert_eq!(rounds.due_at(), now);
+        assert_eq!(rounds.due_at(now), now);
 
         let (mut rounds, now) = after_rounds(2 * MS, &mut partitions);
-        assert_eq!(rounds.due_at(), now + 2 * MS);
+        assert_eq!(rounds.due_at(now), now + 2 * MS);
         rounds.record_settled(&mut partitions[0]);
-        assert_eq!(rounds.due_at(), now + 2 * MS);
+        assert_eq!(rounds.due_at(now), now + 2 * MS);
     }
 
     #[test]
     fn the_two_waits_add_up_to_the_linger_time() {
         for linger in [Duration::ZERO, 2 * MS, 100 * MS] {
             let (mut rounds, now) = after_rounds(linger, &mut [InFlight::default()]);
-            assert!(rounds.due_at() <= now + MAX_SPACING);
-            assert_eq!(rounds.due_at() + partition_linger(linger), now + linger);
+            assert!(rounds.due_at(now) <= now + MAX_LINGER);
+            assert_eq!(rounds.due_at(now) + partition_linger(linger), now + linger);
         }
     }
 
@@ -135,13 +144,13 @@ mod tests {
     fn rounds_slow_down_until_a_recent_one_is_answered() {
         let mut partitions: [InFlight; 7] = Default::default();
         let (mut rounds, now) = after_rounds(Duration::ZERO, &mut partitions[..5]);
-        assert_eq!(rounds.due_at(), now);
+        assert_eq!(rounds.due_at(now), now);
 
         let mut partitions: [InFlight; 7] = Default::default();
         let (mut rounds, now) = after_rounds(Duration::ZERO, &mut partitions);
         rounds.record_settled(&mut partitions[0]);
-        assert_eq!(rounds.due_at(), now + UNANSWERED_SPACING);
+        assert_eq!(rounds.due_at(now), now + UNANSWERED_WAIT);
         rounds.record_settled(&mut partitions[6]);
-        assert_eq!(rounds.due_at(), now);
+        assert_eq!(rounds.due_at(now), now);
     }
 }

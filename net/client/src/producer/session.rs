@@ -90,11 +90,7 @@ pub(super) async fn run(sender: Arc<Sender>, entrance: Entrance<Box<Pump>>) {
     };
     let runtime = &sender.client.shared().runtime;
     let mut session = Session {
-        rounds: Rounds::new(
-            sender.options.linger,
-            sender.options.max_in_flight,
-            runtime.now(),
-        ),
+        rounds: Rounds::new(sender.options.linger, sender.options.max_in_flight),
         alarm: Alarm::new(runtime),
         has_other_brokers: false,
         sender,
@@ -127,7 +123,7 @@ impl Session {
         self.take_rings();
         if !self.rings.lingering.is_empty() {
             // These batches arrived before the acknowledgements below.
-            self.rounds.due_at();
+            self.rounds.due_at(now);
         }
         while let Poll::Ready(event) = self.channels.poll_event(cx) {
             let (id, event) = event?;
@@ -147,10 +143,11 @@ impl Session {
         if self.channels.is_empty() {
             return Poll::Ready(Ok(()));
         }
+        let round_alarm = round_at.map(|at| at - self.rounds.tolerance());
         let deadline = self.deadlines.peek().map(|Reverse((at, _))| *at);
         let is_due = self
             .alarm
-            .poll_until(round_at.into_iter().chain(deadline).min(), cx);
+            .poll_until(round_alarm.into_iter().chain(deadline).min(), cx);
         let has_work = is_unblocked || !self.rings.urgent.is_empty();
         if !self.entrance.doorbell.park(cx.waker(), round_at) || is_due || has_work {
             cx.waker().wake_by_ref();
@@ -184,8 +181,9 @@ impl Session {
 
     /// Advances the channels that are due. Returns the time of the next round, if one is needed.
     fn send(&mut self, now: Instant, is_writable: bool) -> Option<Instant> {
-        let round_at = (!self.rings.lingering.is_empty()).then(|| self.rounds.due_at());
-        let is_round = !is_writable || round_at.is_some_and(|at| at <= now);
+        let round_at = (!self.rings.lingering.is_empty()).then(|| self.rounds.due_at(now));
+        let is_round =
+            !is_writable || round_at.is_some_and(|at| at <= now + self.rounds.tolerance());
         let mut due = std::mem::take(&mut self.rings.urgent);
         if is_round {
             due.append(&mut self.rings.lingering);
@@ -200,11 +198,10 @@ impl Session {
         due.append(&mut self.rings.urgent);
         self.rings.urgent = due;
         self.sender.builders.put_all(&mut self.spares);
-        if self.counts.batches > batches {
-            self.counts.writes += 1;
-            if is_round {
-                self.rounds.record_round(now);
-            }
+        let has_batches = self.counts.batches > batches;
+        self.counts.writes += u64::from(has_batches);
+        if is_round {
+            self.rounds.record_round(has_batches);
         }
         round_at.filter(|_| !is_round)
     }
