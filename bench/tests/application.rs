@@ -276,3 +276,86 @@ fn request_counts_exclude_the_warm_up() {
     ));
     assert_eq!(report.application.unwrap().events.requests, 10);
 }
+
+#[test]
+fn an_openmessaging_workload_commits_after_every_fetch() {
+    let cluster = Cluster::start();
+    let report = complete(&format!(
+        "run workloads/keyed.yaml {} --partitions 1 --producers 1 --consumers 1 --rate 50 --count 25 --warm-up 0s",
+        cluster.kafka()
+    ));
+    assert_eq!(report.load["commit interval"], "every fetch");
+    // The interval of 5 s would leave only the commit at the end.
+    assert!(report.application.unwrap().events.commits > 1);
+}
+
+#[test]
+fn a_kafka_load_reports_the_stages_and_its_command() {
+    let cluster = Cluster::start();
+    let line = format!(
+        "produce {} --count 5 --warm-up 0s",
+        cluster.protocols().join(" ")
+    );
+    let report = complete(&line);
+    assert_eq!(report.broker.unwrap().brokers.len(), 1);
+    assert!(
+        report
+            .command
+            .unwrap()
+            .starts_with(&format!("millrace-bench {line}"))
+    );
+}
+
+#[test]
+fn a_captured_load_is_replayed_without_its_names() {
+    let cluster = Cluster::start();
+    let mut load = spawn(&format!(
+        "e2e {} --partitions 3 --keys uniform --size 300 --compression lz4 --payload text --acks 1 \
+         --rate 200 --duration 1h --warm-up 0s --progress 100ms",
+        cluster.kafka()
+    ));
+    let mut progress = BufReader::new(load.stderr.take().unwrap()).lines();
+    progress.find(|line| line.as_ref().unwrap().contains("consumed"));
+    let captures = cluster
+        .protocols()
+        .map(|target| spawn(&format!("capture {target} --duration 1s")));
+    let files = captures.map(|capture| capture.wait_with_output().unwrap());
+    load.kill().unwrap();
+    load.wait().unwrap();
+    // Only Millrace's own statistics have the acks.
+    for (output, acks) in files.iter().zip(["acks: all", "acks: 1"]) {
+        let file = String::from_utf8_lossy(&output.stdout);
+        for part in [
+            "partitions: 3",
+            "keySize: 4",
+            "valueSize: 300",
+            "compression: lz4",
+            "group-1",
+            acks,
+        ] {
+            assert!(file.contains(part), "{part}: {output:?}");
+        }
+        assert!(!file.contains("bench-"), "{file}");
+    }
+    // A second topic without consumers must not count as lost.
+    let mut file = NamedTempFile::new().unwrap();
+    file.write_all(&files[1].stdout).unwrap();
+    writeln!(file, "  - {{partitions: 1, rate: 100, valueSize: 5}}").unwrap();
+    let runs = [cluster.kafka(), "--embedded".to_owned()].map(|target| {
+        spawn(&format!(
+            "run {} {target} --warm-up 0s --duration 300ms --json",
+            file.path().display()
+        ))
+    });
+    for report in runs.map(report) {
+        let [produced, consumed] = counts(&report);
+        assert!(
+            consumed > 0 && (29..=31).contains(&(produced - consumed)),
+            "{report}"
+        );
+        assert!(
+            report.lost.is_none() && report.errors.is_empty(),
+            "{report}"
+        );
+    }
+}

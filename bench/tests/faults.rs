@@ -163,3 +163,24 @@ fn a_linger_time_without_a_unit_has_a_warning() {
         );
     }
 }
+
+#[test]
+fn an_interrupted_suite_removes_its_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().display();
+    let mut suite = bench(&format!(
+        "suite --data-dir {path} --duration 1m --html {path}/page"
+    ))
+    .stdout(Stdio::piped())
+    .stderr(Stdio::piped())
+    .spawn()
+    .unwrap();
+    let mut progress = BufReader::new(suite.stderr.take().unwrap()).lines();
+    let first = progress.next().unwrap().unwrap();
+    assert!(first.contains("the disk"), "{first}");
+    assert_ne!(directory.path().read_dir().unwrap().count(), 0);
+    // SAFETY: the call takes no pointer, and the child has not been reaped.
+    unsafe { libc::kill(suite.id().cast_signed(), libc::SIGINT) };
+    assert_eq!(suite.wait().unwrap().code(), Some(1));
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+}
