@@ -228,11 +228,23 @@ pub(super) struct Pending {
     runs: Vec<ScheduledGroup>,
 }
 
-struct ScheduledGroup {
+#[derive(Clone, Copy)]
+pub(super) struct ScheduledGroup {
     send_delay: Duration,
     due: Duration,
     records: u64,
     bytes: u64,
+}
+
+impl ScheduledGroup {
+    pub(super) fn of(record: &Record<'_>) -> Self {
+        Self {
+            send_delay: record.send_delay,
+            due: record.due,
+            records: 1,
+            bytes: record.value.len() as u64,
+        }
+    }
 }
 
 impl Pending {
@@ -245,15 +257,15 @@ impl Pending {
     }
 
     pub(super) fn add(&mut self, record: &Record<'_>) {
-        let (due, bytes) = (record.due, record.value.len() as u64);
-        match self.runs.last_mut().filter(|run| run.due == due) {
-            Some(run) => (run.records, run.bytes) = (run.records + 1, run.bytes + bytes),
-            None => self.runs.push(ScheduledGroup {
-                send_delay: record.send_delay,
-                due,
-                records: 1,
-                bytes,
-            }),
+        self.add_group(ScheduledGroup::of(record));
+    }
+
+    pub(super) fn add_group(&mut self, group: ScheduledGroup) {
+        match self.runs.last_mut().filter(|run| run.due == group.due) {
+            Some(run) => {
+                (run.records, run.bytes) = (run.records + group.records, run.bytes + group.bytes)
+            }
+            None => self.runs.push(group),
         }
     }
 

@@ -15,7 +15,7 @@ use millrace_client::{
 };
 
 use super::Plan;
-use super::ledger::{Assignment, Ledger, Member, Pending, State};
+use super::ledger::{Assignment, Ledger, Member, Pending, ScheduledGroup, State};
 use super::source::Source;
 use super::timer::Timer;
 use crate::BenchError;
@@ -54,10 +54,15 @@ struct Pacer {
 }
 
 /// The records that await their results, which may arrive in any order.
-#[derive(Default)]
-struct Deliveries(Mutex<FuturesUnordered<Tracked>>);
+struct Deliveries {
+    ledger: Arc<Ledger>,
+    index: usize,
+    tracked: Mutex<FuturesUnordered<Tracked>>,
+    /// The record that waits for room in the producer's buffer.
+    sending: Mutex<Option<ScheduledGroup>>,
+}
 
-struct Tracked(Delivery, Option<Pending>);
+struct Tracked(Delivery, ScheduledGroup);
 
 impl Producer {
     pub(super) async fn open(
@@ -100,8 +105,14 @@ impl Producer {
     }
 
     pub(super) async fn run(mut self, mut source: Source) -> Result<(), BenchError> {
-        let (ledger, deliveries) = (Arc::clone(&self.pacer.ledger), Deliveries::default());
-        let sending = deliveries.beside(&ledger, self.send_all(&mut source, &deliveries));
+        let ledger = Arc::clone(&self.pacer.ledger);
+        let deliveries = Deliveries {
+            ledger: Arc::clone(&ledger),
+            index: self.pacer.index,
+            tracked: Mutex::default(),
+            sending: Mutex::default(),
+        };
+        let sending = deliveries.beside(self.send_all(&mut source, &deliveries));
         let result = ledger.unless_finished(sending).await;
         source.abandon(ledger.now());
         drop(deliveries);
@@ -120,8 +131,8 @@ impl Producer {
         ledger.started().await;
         match &mut self.writer {
             Writer::Plain(producer) => {
-                while let Some((record, pending)) = pacer.next(source, Duration::MAX).await? {
-                    deliveries.track(producer.send(record).await?, pending);
+                while let Some((record, group)) = pacer.next(source, Duration::MAX).await? {
+                    deliveries.track(producer.send(record), group).await?;
                 }
                 producer.flush().await;
             }
@@ -132,8 +143,10 @@ impl Producer {
                         &ledger.plan.topic(index).name,
                         ledger.now().max(due) + *length,
                     );
-                    while let Some((record, pending)) = pacer.next(source, end).await? {
-                        deliveries.track(transaction.send(topic, record).await?, pending);
+                    while let Some((record, group)) = pacer.next(source, end).await? {
+                        deliveries
+                            .track(transaction.send(topic, record), group)
+                            .await?;
                     }
                     transaction.commit().await.map_err(ClientError::from)?;
                     ledger.account(index).events.transactions += u64::from(ledger.is_measuring());
@@ -150,7 +163,7 @@ impl Pacer {
         &mut self,
         source: &mut Source,
         end: Duration,
-    ) -> std::io::Result<Option<(ProducerRecord, Pending)>> {
+    ) -> std::io::Result<Option<(ProducerRecord, ScheduledGroup)>> {
         let slack = self.slack;
         loop {
             let now = self.ledger.now();
@@ -159,8 +172,6 @@ impl Pacer {
             };
             if let Some(mut record) = source.take(now) {
                 record.send_delay = record.send_delay.saturating_sub(slack);
-                let mut pending = Pending::new(&self.ledger, self.index);
-                pending.add(&record);
                 let len = record.key.map_or(0, <[u8]>::len) + record.value.len();
                 if !self.arena.try_reclaim(len) {
                     self.arena = BytesMut::with_capacity(len.max(ARENA_LEN));
@@ -174,7 +185,7 @@ impl Pacer {
                     partition: Some(PartitionId(record.partition as u32)),
                     ..ProducerRecord::new(copy(record.value))
                 };
-                return Ok(Some((owned, pending)));
+                return Ok(Some((owned, ScheduledGroup::of(&record))));
             }
             // Slack beyond the end of the schedule would lower the reported rate.
             let wake = (due + slack).min(source.end().max(due)).min(end);
@@ -184,27 +195,27 @@ impl Pacer {
 }
 
 impl Deliveries {
-    fn track(&self, delivery: Delivery, pending: Pending) {
-        let tracked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        tracked.push(Tracked(delivery, Some(pending)));
+    async fn track(
+        &self,
+        sending: impl Future<Output = Result<Delivery, ClientError>>,
+        group: ScheduledGroup,
+    ) -> Result<(), ClientError> {
+        *lock(&self.sending) = Some(group);
+        let delivery = sending.await?;
+        *lock(&self.sending) = None;
+        lock(&self.tracked).push(Tracked(delivery, group));
+        Ok(())
     }
 
     /// Accounts for results while `sending` runs, and then until the last one has arrived.
     async fn beside(
         &self,
-        ledger: &Ledger,
         sending: impl Future<Output = Result<(), BenchError>>,
     ) -> Result<(), BenchError> {
         let (mut sending, mut is_sent) = (pin!(sending), false);
         poll_fn(|cx| {
             is_sent = is_sent || sending.as_mut().poll(cx)?.is_ready();
-            let mut tracked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            while let Some(result) = ready!(tracked.poll_next_unpin(cx)) {
-                match result {
-                    Ok(pending) => pending.acknowledge(ledger.now()),
-                    Err(error) => ledger.fail(error),
-                }
-            }
+            ready!(self.poll_results(cx));
             match is_sent {
                 true => Poll::Ready(Ok(())),
                 false => Poll::Pending,
@@ -212,15 +223,56 @@ impl Deliveries {
         })
         .await
     }
+
+    /// Accounts for all results that have arrived. Returns `Ready` if none is left.
+    fn poll_results(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let (mut tracked, mut stored) = (lock(&self.tracked), None);
+        while let Poll::Ready(Some((result, group))) = tracked.poll_next_unpin(cx) {
+            match result {
+                Ok(()) => stored
+                    .get_or_insert_with(|| self.pending())
+                    .add_group(group),
+                Err(error) => {
+                    self.pending().add_group(group);
+                    self.ledger.fail(error);
+                }
+            }
+        }
+        if let Some(stored) = stored {
+            stored.acknowledge(self.ledger.now());
+        }
+        match tracked.is_empty() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    }
+
+    /// Records count as unanswered if this is dropped without being acknowledged.
+    fn pending(&self) -> Pending {
+        Pending::new(&self.ledger, self.index)
+    }
+}
+
+impl Drop for Deliveries {
+    fn drop(&mut self) {
+        let (mut unanswered, tracked) = (self.pending(), lock(&self.tracked));
+        for group in tracked.iter().map(|it| it.1).chain(*lock(&self.sending)) {
+            unanswered.add_group(group);
+        }
+    }
 }
 
 impl Future for Tracked {
-    type Output = Result<Pending, ClientError>;
+    type Output = (Result<(), ClientError>, ScheduledGroup);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        ready!(Pin::new(&mut self.0).poll(cx))?;
-        Poll::Ready(Ok(self.1.take().expect("a future completes once")))
+        let result = ready!(Pin::new(&mut self.0).poll(cx));
+        Poll::Ready((result.map(drop), self.1))
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Joins the group and consumes until the member's departure.

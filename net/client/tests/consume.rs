@@ -17,6 +17,7 @@ use millrace_client::{
     PartitionId, ProducerOptions, ProducerRecord,
 };
 use millrace_model::{EmptyFrame, Frame, FrameFilter, Timestamp};
+use millrace_wire::StreamKind;
 
 /// Stores `count` records in each partition, a few in a batch.
 async fn fill(broker: &FakeBroker, partitions: u32, count: usize, compression: Compression) {
@@ -335,5 +336,37 @@ pub(crate) async fn a_full_buffer_blocks_neither_seeks_nor_other_partitions() {
     for offset in 50..2_050 {
         let record = consumer.next().await.unwrap();
         assert_eq!((record.partition.0, record.offset.0), (0, offset));
+    }
+}
+
+#[tokio::test]
+async fn reconnections_add_nothing_to_a_full_buffer() {
+    const BUFFER_BYTES: usize = 2_000;
+    let broker = FakeBroker::start(1);
+    fill(&broker, 1, 2_000, Compression::None).await;
+    let client = broker.client().await;
+    let mut options = ConsumerOptions::new(TOPIC);
+    options.buffer_bytes = BUFFER_BYTES;
+    let mut consumer = client.consumer(options).await.unwrap();
+    let streams = || {
+        broker
+            .state()
+            .streams
+            .iter()
+            .filter(|it| **it != StreamKind::Control)
+            .count()
+    };
+    for _ in 0..6 {
+        let before = streams();
+        broker.disconnect();
+        while streams() == before {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let received = client.statistics().consumed.bytes as usize;
+    assert!(received < 3 * BUFFER_BYTES, "{received} bytes");
+    for offset in 0..2_000 {
+        assert_eq!(consumer.next().await.unwrap().offset, Offset(offset));
     }
 }

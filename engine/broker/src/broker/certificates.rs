@@ -177,7 +177,8 @@ impl CertificateLoader {
         }
     }
 
-    /// Makes the native port ask for client certificates if they identify users on a listener.
+    /// Makes the native port ask for client certificates if that is enabled, and they identify
+    /// users on a listener.
     fn update_native_port(&self) {
         let listeners = self.config.kafka_listeners();
         let is_requested = self.ports.iter().any(|(port, identity)| {
@@ -186,7 +187,7 @@ impl CertificateLoader {
                 && listener.is_some_and(|listener| !listener.protocol.requires_sasl())
         });
         let server = self.identity.server();
-        server.request_client_certificates(is_requested);
+        server.request_client_certificates(is_requested && self.config.quic_client_certificates);
     }
 
     /// Ports with equal settings share one configuration, because opening a key store is slow.

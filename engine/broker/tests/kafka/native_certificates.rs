@@ -52,6 +52,7 @@ async fn create_topic(builder: ClientBuilder, name: &str) -> ErrorCode {
 
 /// Trusts the users of this CA, and gives `CN=operator` full access.
 fn trust(config: &mut Config, ca: &CertificateAuthority) {
+    config.quic_client_certificates = true;
     config.tls_client_ca.0 = Some(ca.file());
     config.security = Security::Required;
     config.super_users = SuperUsers([Principal::user("CN=operator")].into());
@@ -113,6 +114,7 @@ async fn each_ssl_listener_contributes_its_trust_store_and_rules() {
             trusting(with_rules, &mapped),
             trusting(with_sasl, &sasl),
         ];
+        config.quic_client_certificates = true;
         config.has_authorizer = true;
         config.super_users = SuperUsers([Principal::user("operator")].into());
     });
@@ -148,9 +150,20 @@ async fn each_ssl_listener_contributes_its_trust_store_and_rules() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_trust_of_a_listener_does_not_open_the_native_port_by_default() {
+    let ca = CertificateAuthority::new("users");
+    let rig = Rig::start_with(|config| {
+        trust(config, &ca);
+        config.quic_client_certificates = false;
+    });
+    let operator = presenting(&rig, &ca.user("operator", Expiry::Future));
+    assert_refused(operator, UNSUPPORTED, "quic.client.certificates").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_changes_the_trusted_ca_for_new_connections() {
     let [old, new] = ["old", "new"].map(CertificateAuthority::new);
-    let rig = Rig::start();
+    let rig = Rig::start_with(|config| config.quic_client_certificates = true);
     let [of_old, of_new] = [&old, &new].map(|ca| ca.user("operator", Expiry::Future));
     let reload = |ca| {
         let mut next = rig.config().clone();

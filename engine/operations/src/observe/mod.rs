@@ -141,8 +141,6 @@ pub(crate) async fn render_local_page(
             storage::respond(shard, &Query::parse(query, storage::KEYS)?, may_describe).await
         }
         "/sample" => sample::respond(shard, query, may_describe).await,
-        "/workload" => Box::pin(workload::traffic(shard, query, may_describe)).await,
-        "/batches" => Box::pin(workload::batches(shard, query, may_describe)).await,
         "/console" => Ok(text(console(shard).await?)),
         other => Err(PageError::Path(other.to_owned())),
     }

@@ -1,6 +1,6 @@
 //! Maps the certificate of a native client to a principal.
 //!
-//! The native port has no TLS settings of its own. It uses the trust stores and mapping rules of
+//! With `quic.client.certificates`, the native port uses the trust stores and mapping rules of
 //! the Kafka listeners on which a certificate is an identity, in their configured order.
 
 use millrace_net::tls::ClientChain;
@@ -23,7 +23,8 @@ pub(super) fn user(
     shard: &Shard,
     connection: &Connection,
 ) -> Option<Result<Principal, CertificateFailure>> {
-    let chain = ClientChain::of(connection)?;
+    // A cluster asks for certificates in any case, to recognize its brokers.
+    let chain = ClientChain::of(connection).filter(|_| shard.config().quic_client_certificates)?;
     let (mut untrusted, mut unmapped) = (Vec::new(), None);
     for (index, listener) in shard.config().kafka_listeners().iter().enumerate() {
         let tls = shard.certificates().of_listener(index);

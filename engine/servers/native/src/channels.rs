@@ -22,6 +22,7 @@ use millrace_model::{ErrorCode, LogId};
 use millrace_net::transport::SendStream;
 use millrace_operations::operations::names::Operation;
 use millrace_replication::Rejection;
+use millrace_security::Principal;
 use millrace_shard::budget::Permit;
 use millrace_shard::metrics::{Gauge, ShardMetrics};
 use millrace_shard::notice::{Notify, Signal};
@@ -45,6 +46,8 @@ const MAX_UNWRITTEN_RECORDS: usize = 16 * 1024;
 pub(super) struct Channels<'a, S> {
     shard: &'a Rc<Shard>,
     connection: &'a NativeConnection,
+    /// The user whose quota the stream is charged to.
+    user: Option<Principal>,
     operation: Operation,
     transactional_id: Option<&'a str>,
     open: RefCell<BTreeMap<ChannelId, Rc<Channel<S>>>>,
@@ -99,6 +102,7 @@ impl<'a, S> Channels<'a, S> {
         Self {
             shard,
             connection,
+            user: connection.login().user(),
             operation,
             transactional_id,
             open: RefCell::default(),
@@ -259,6 +263,10 @@ impl<'a, S> Channels<'a, S> {
     }
 
     fn authorize(&self, state: &CallerState, log: LogId) -> Result<(), Rejection> {
+        if self.connection.login().user() != self.user {
+            let message = "the connection's user has changed since the stream was opened";
+            return Err(Rejection::new(ErrorCode::TopicAuthorizationFailed, message));
+        }
         let permission = StreamPermission {
             operation: self.operation,
             topic: log.topic,

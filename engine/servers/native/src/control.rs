@@ -8,6 +8,7 @@ use millrace_net::transport::SendStream;
 use millrace_operations::backup;
 use millrace_operations::cluster_queries::ClusterQueries;
 use millrace_operations::inter_broker::legacy;
+use millrace_operations::observe::workload;
 use millrace_operations::observe::{self, PageError};
 use millrace_operations::operations::names::TopicRef;
 use millrace_operations::operations::readers::Isolation;
@@ -378,7 +379,11 @@ async fn observe(
         return response.map(Response::Text);
     }
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
-    let page = ClusterQueries::new(shard).page(path, &may_describe).await;
+    let page = match path.split_once('?').unwrap_or((path, "")) {
+        ("/workload", query) => Box::pin(workload::traffic(shard, query, caller)).await,
+        ("/batches", query) => Box::pin(workload::batches(shard, query, caller)).await,
+        _ => ClusterQueries::new(shard).page(path, &may_describe).await,
+    };
     page.map(|page| Response::Text(page.text)).map_err(|error| {
         let code = match &error {
             PageError::Path(_) | PageError::Query(_) => ErrorCode::InvalidRequest,

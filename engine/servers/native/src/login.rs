@@ -160,8 +160,8 @@ impl Login {
             ),
             false => Rejection::new(
                 ErrorCode::UnsupportedSaslMechanism,
-                "the client certificate identifies no user: the broker needs tls.client.ca.file or \
-                 ssl.client.auth, and the certificate must not be a broker's",
+                "the client certificate identifies no user: the broker needs \
+                 quic.client.certificates with tls.client.ca.file or ssl.client.auth, and the certificate must not be a broker's",
             ),
         })
     }

@@ -23,6 +23,9 @@ use crate::{Client, ClientError};
 /// A message to the consumer, with the number of its fetcher.
 pub(crate) type Numbered = (usize, Item);
 
+/// The number of an item that the consumer only drops.
+const NO_FETCHER: usize = usize::MAX;
+
 /// A message from a fetcher to the consumer.
 #[derive(Debug)]
 pub(crate) enum Item {
@@ -196,6 +199,24 @@ impl Feed {
 }
 
 impl FeedSource {
+    /// Releases a new session's window once the application has taken what is queued. Otherwise each
+    /// reconnection would add a window to the frames of an application that does not read.
+    pub(super) fn release_after_queued(&self, credit: HeldCredit) {
+        let mut queue = self.queue();
+        if queue
+            .items
+            .iter()
+            .any(|(_, it)| matches!(it, Item::Frame(_)))
+        {
+            let frame = BufferedFrame {
+                bytes: Bytes::new(),
+                follows_corruption: false,
+                credit,
+            };
+            queue.items.push_back((NO_FETCHER, Item::Frame(frame)));
+        }
+    }
+
     pub(super) fn push(&self, items: impl IntoIterator<Item = Numbered>) {
         let mut queue = self.queue();
         queue.items.extend(items);

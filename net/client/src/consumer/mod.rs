@@ -58,7 +58,8 @@ pub struct ConsumerOptions {
     /// The policy for an out-of-range offset.
     pub offset_reset: OffsetReset,
     /// Maximum bytes of buffered frames across all partitions. Each broker shard may exceed its share
-    /// with the reads that it has begun, usually by at most 3 MiB.
+    /// with the reads that it has begun, usually by at most 3 MiB. In addition, each partition that
+    /// [`Consumer::next_before_end`] has finished keeps up to `ConnectOptions::stream_window_bytes`.
     pub buffer_bytes: usize,
     /// Maximum decompressed size of a batch, in bytes.
     pub decompressed_bytes_max: usize,

@@ -68,24 +68,29 @@ pub(super) async fn run(feed: Arc<FeedSource>, entrance: Entrance<Box<Fetcher>>)
     let client = &feed.client;
     let reads_uncommitted = client.isolation_level() == IsolationLevel::ReadUncommitted;
     let purpose = Purpose::Consume(ConsumeChannelsOpen { reads_uncommitted });
-    let Some(mut channels) = entrance.open(client, purpose).await else {
+    let Some(channels) = entrance.open(client, purpose).await else {
         return;
     };
     let channel_window = client.shared().options.stream_window_bytes.max(1);
     let share = feed.buffer_bytes.div_ceil(feed.sessions.len().max(1));
     let share = u32::try_from(share).unwrap_or(u32::MAX);
     let window = share.min(channel_window.saturating_mul(CHANNEL_WINDOWS));
-    channels.send(ChannelId::STREAM, ChannelRecord::Credit(window));
     let route = Route {
         doorbell: Arc::clone(&entrance.doorbell),
         channel: ChannelId::STREAM,
     };
+    let released = Arc::new(Released::new(route.clone(), window));
+    let credit = Arc::new(ChannelCredit {
+        channel: Released::new(route, window),
+        stream: Arc::clone(&released),
+    });
+    feed.release_after_queued(HeldCredit::new(&credit, window as usize));
     let mut session = Session {
         alarm: Alarm::new(&client.shared().runtime),
         feed,
         entrance,
         channels,
-        released: Arc::new(Released::new(route, window)),
+        released,
         channel_window,
         rings: Rings::default(),
         opening: VecDeque::new(),

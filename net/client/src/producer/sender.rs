@@ -1,6 +1,7 @@
 //! The state that all topics and partitions of a producer share.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -11,6 +12,9 @@ use super::{ProducerOptions, TransactionState, session};
 use crate::channels::{Member, Sessions};
 use crate::runtime::race;
 use crate::{Client, ClientError, ErrorCode};
+
+/// Thirty years, which can still be added to a time.
+const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 
 #[derive(Debug)]
 pub(super) struct Sender {
@@ -31,10 +35,11 @@ pub(super) struct Sender {
 impl Sender {
     pub(super) fn new(
         client: Client,
-        options: ProducerOptions,
+        mut options: ProducerOptions,
         transaction: Option<Arc<TransactionState>>,
     ) -> Result<Arc<Self>, ClientError> {
         options.check()?;
+        options.delivery_timeout = options.delivery_timeout.min(FOREVER);
         Ok(Arc::new(Self {
             client,
             buffer: Arc::new(Semaphore::new(options.buffer_bytes)),

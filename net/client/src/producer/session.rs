@@ -10,7 +10,7 @@ use std::collections::BinaryHeap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use millrace_wire::{Acks, ChannelId, ChannelRecord, ProduceChannelsOpen};
@@ -28,6 +28,9 @@ use crate::channels::{
 use crate::client::LEADER_CHECK_INTERVAL;
 use crate::runtime::Alarm;
 use crate::statistics::ProduceCounts;
+
+/// Later deadlines are set in steps, so that obsolete entries do not pile up.
+const MAX_ALARM: Duration = Duration::from_secs(30);
 
 struct Session {
     sender: Arc<Sender>,
@@ -71,7 +74,9 @@ struct Partition {
 enum State {
     /// The next batch opens the channel.
     Closed,
-    Opening,
+    Opening {
+        until: Instant,
+    },
     Open,
     /// Without acknowledgements, closing is how the broker confirms that it has read all frames.
     Closing {
@@ -248,15 +253,20 @@ impl Session {
                 }
             }
         };
-        if !std::mem::replace(&mut partition.is_blocked, !is_writable) && !is_writable {
+        let was_blocked = std::mem::replace(&mut partition.is_blocked, !is_writable);
+        if !was_blocked && !is_writable {
             self.blocked.push(id);
         }
-        self.change_state(now, id);
+        if (!is_writable || partition.credit <= 0) && partition.has_unsent() {
+            partition.awaited_since.get_or_insert(now);
+        }
+        self.change_state(now, id, was_blocked || !is_writable);
         self.set_deadline(now, id, retry_at);
     }
 
     /// Opens the channel for batches, and closes it for a flush or the end of the producer.
-    fn change_state(&mut self, now: Instant, id: ChannelId) {
+    fn change_state(&mut self, now: Instant, id: ChannelId, was_blocked: bool) {
+        let after = self.sender.client.shared().options.request_timeout;
         let Some(partition) = self.channels.get_mut(id) else {
             return;
         };
@@ -270,7 +280,8 @@ impl Session {
         let (is_idle, has_receipts) = (pump.queue.is_idle(), !pump.receipts.is_empty());
         match partition.state {
             State::Closed if !is_idle || (open_until.is_some() && !has_receipts) => {
-                (partition.state, partition.awaited_since) = (State::Opening, Some(now));
+                (partition.state, partition.awaited_since) =
+                    (State::Opening { until: now + after }, Some(now));
                 let log = pump.log();
                 self.channels.send(id, ChannelRecord::OpenProduce(log));
             }
@@ -279,13 +290,15 @@ impl Session {
                     && (is_done || has_receipts)
                     && self.sender.options.acks == Acks::None =>
             {
-                let until = now + self.sender.client.shared().options.request_timeout;
-                partition.state = State::Closing { until };
+                partition.state = State::Closing { until: now + after };
                 self.channels.send(id, ChannelRecord::Close);
             }
-            State::Closing { until } if until <= now => {
-                let after = self.sender.client.shared().options.request_timeout;
-                let what = "the broker's confirmation";
+            // The broker cannot respond to what has not left yet.
+            State::Opening { ref mut until } | State::Closing { ref mut until } if was_blocked => {
+                *until = now + after;
+            }
+            State::Opening { until } | State::Closing { until } if until <= now => {
+                let what = "opening or closing a channel";
                 self.evict(id, ClientError::TimedOut { what, after });
             }
             State::Closing { .. } => {}
@@ -303,8 +316,8 @@ impl Session {
             return;
         };
         let silent_at = partition.awaited_since.filter(|_| self.has_other_brokers);
-        let closing_until = match partition.state {
-            State::Closing { until } => Some(until),
+        let response_until = match partition.state {
+            State::Opening { until } | State::Closing { until } => Some(until),
             _ => None,
         };
         let deadlines = [
@@ -312,9 +325,10 @@ impl Session {
             partition.leftover.open_until,
             partition.pump.queue.deadline(now),
             silent_at.map(|since| since + LEADER_CHECK_INTERVAL),
-            closing_until,
+            response_until,
         ];
-        if let Some(at) = deadlines.into_iter().flatten().min()
+        let earliest = deadlines.into_iter().flatten().min();
+        if let Some(at) = earliest.map(|at| at.min(now + MAX_ALARM))
             && partition.alarm_at.is_none_or(|earlier| at < earlier)
         {
             partition.alarm_at = Some(at);
@@ -364,7 +378,7 @@ impl Session {
             (Event::Credit(bytes), State::Open | State::Closing { .. }) => {
                 partition.credit = partition.credit.saturating_add(bytes.into());
             }
-            (Event::ProduceOpened, State::Opening) => {
+            (Event::ProduceOpened, State::Opening { .. }) => {
                 (partition.state, partition.credit) = (State::Open, 0);
                 (partition.awaited_since, partition.pump.rejections) = (None, 0);
             }
@@ -393,7 +407,7 @@ impl Session {
                     continue;
                 };
                 let link = &self.entrance.link;
-                if partition.state != State::Opening && partition.in_flight.is_empty() {
+                if partition.in_flight.is_empty() && !partition.has_unsent() {
                     continue;
                 }
                 if self.sender.client.leads_to(link, partition.pump.log()) {
@@ -432,7 +446,7 @@ impl Session {
         }
         pump.depart(match state {
             State::Closed => Departure::Moved,
-            State::Opening => Departure::NotOpened(error),
+            State::Opening { .. } => Departure::NotOpened(error),
             State::Open | State::Closing { .. } => Departure::Broken(error),
         });
     }
@@ -444,5 +458,11 @@ impl Session {
         }
         self.producer_ids.forget(id);
         Some(partition)
+    }
+}
+
+impl Partition {
+    fn has_unsent(&self) -> bool {
+        self.pump.queue.has_unsent() || self.leftover.open_until.is_some()
     }
 }

@@ -94,6 +94,7 @@ pub(crate) struct State {
     /// The kinds of all streams, in order of arrival.
     pub(crate) streams: Vec<StreamKind>,
     lacks_channels: bool,
+    connections: Vec<Connection>,
     pub(crate) log_start: u64,
     pub(crate) group: FakeGroup,
 }
@@ -184,6 +185,13 @@ impl FakeBroker {
         self.state.lock().unwrap()
     }
 
+    /// Closes all connections.
+    pub(crate) fn disconnect(&self) {
+        for connection in self.state().connections.drain(..) {
+            connection.close(VarInt::from_u32(0), b"");
+        }
+    }
+
     pub(crate) fn options(&self) -> ConnectOptions {
         let trust = Trust::Fingerprint(self.fingerprint);
         ConnectOptions {
@@ -229,6 +237,11 @@ struct Server {
 
 impl Server {
     async fn connection(self, connection: Connection) {
+        self.state
+            .lock()
+            .unwrap()
+            .connections
+            .push(connection.clone());
         while let Ok((send, recv)) = connection.accept_bi().await {
             let (server, connection) = (self.clone(), connection.clone());
             tokio::spawn(async move { server.stream(connection, send, recv).await });

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_model::{Companion, LogId, Offset, PartitionId, ShardId, TopicId};
+use millrace_security::rules::Resource;
 use millrace_shard::partition::Access;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
@@ -19,7 +20,9 @@ use serde::{Deserialize, Serialize};
 pub use batches::BatchSample;
 pub use requests::{RequestCounts, RequestRecorder, TopicRequests};
 
-use super::{Page, PageError, Query, TopicFilter, json};
+use super::{Page, PageError, Query, json};
+use crate::operations::Caller;
+use crate::operations::names::Operation;
 
 /// Maximum partitions of a shard's document, which must fit a native response.
 const MAX_PARTITIONS: usize = 20_000;
@@ -54,11 +57,15 @@ pub struct PartitionTraffic {
 }
 
 /// Renders the traffic of one shard, and starts or extends the recording of its requests.
-pub(super) async fn traffic(
+///
+/// # Errors
+/// The query is invalid, or the shard does not respond.
+pub async fn traffic(
     shard: &Rc<Shard>,
     query: &str,
-    may_describe: TopicFilter<'_>,
+    caller: &Caller<'_>,
 ) -> Result<Page, PageError> {
+    let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
     let query = Query::parse(query, &["shard"])?;
     let selected: ShardId = super::shards(shard, Some(query.value("shard").unwrap_or("0")))?[0];
     let collect = async |shard: Rc<Shard>| {
@@ -68,6 +75,9 @@ pub(super) async fn traffic(
     let (partitions, (mut requests, topics)) = shard.on(selected, collect).await?;
     let (cluster, mut pace) = (shard.metadata().cluster().clone(), shard.pace());
     let is_visible = |id: TopicId| cluster.topic(id).is_some_and(|it| may_describe(&it.name));
+    requests
+        .commits
+        .retain(|group, _| caller.can(Operation::Describe, Resource::group(group)));
     for (topic, counts) in topics {
         if is_visible(topic) {
             requests.topics.insert(topic.to_string(), counts);
@@ -113,10 +123,13 @@ async fn partitions(shard: &Shard) -> Vec<(TopicId, PartitionTraffic)> {
 }
 
 /// Renders the statistics of the batches at an offset. They are empty unless the disk has it.
-pub(super) async fn batches(
+///
+/// # Errors
+/// The query is invalid, or the caller may not read such a partition.
+pub async fn batches(
     shard: &Rc<Shard>,
     query: &str,
-    may_describe: TopicFilter<'_>,
+    caller: &Caller<'_>,
 ) -> Result<Page, PageError> {
     let query = Query::parse(query, &["topic", "partition", "offset"])?;
     let (name, partition, offset) = (|| {
@@ -133,11 +146,12 @@ pub(super) async fn batches(
             let exists = (partition as usize) < it.partitions.len();
             exists.then_some(it.id)
         });
-    let topic = topic.filter(|_| may_describe(name));
+    caller.authorize(Operation::Read, Resource::topic(name))?;
     let log = LogId {
         topic: topic.ok_or_else(|| PageError::Missing("there is no such partition".to_owned()))?,
         partition: PartitionId(partition),
     };
+    let _memory = shard.responses().reserve(SAMPLE_BYTES).await;
     let copy = async move |shard: Rc<Shard>| copy_batches(&shard, log, offset).await;
     let bytes = shard.on(shard.owner(log), copy).await?.unwrap_or_default();
     // Decompression can take long, so another thread is always used.
