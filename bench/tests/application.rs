@@ -316,10 +316,11 @@ fn a_captured_load_is_replayed_without_its_names() {
     ));
     let mut progress = BufReader::new(load.stderr.take().unwrap()).lines();
     progress.find(|line| line.as_ref().unwrap().contains("consumed"));
-    let captures = cluster
+    // They run in turn, because the samples of one would look like a consumer to the other.
+    let capture = |target| spawn(&format!("capture {target} --duration 1s"));
+    let files = cluster
         .protocols()
-        .map(|target| spawn(&format!("capture {target} --duration 1s")));
-    let files = captures.map(|capture| capture.wait_with_output().unwrap());
+        .map(|target| capture(target).wait_with_output().unwrap());
     load.kill().unwrap();
     load.wait().unwrap();
     // Only Millrace's own statistics have the acks.

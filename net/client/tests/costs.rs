@@ -103,8 +103,8 @@ impl Costs {
     /// Returns the costs that are above their ceilings.
     fn excesses(&self) -> Vec<&'static str> {
         let shards = self.shards;
-        // A consumed batch needs the list of its records.
-        let allocations = 5 * self.partitions / 4 + 100 * shards;
+        // A consumed batch needs the list of its records, and a packet of six batches a few buffers.
+        let allocations = 7 * self.partitions / 4 + 100 * shards;
         let ceilings = [
             ("tasks", self.tasks, 6 * shards + 4),
             ("data streams", self.data_streams, 2 * shards),

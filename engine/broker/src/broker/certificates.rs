@@ -187,7 +187,7 @@ impl CertificateLoader {
                 && listener.is_some_and(|listener| !listener.protocol.requires_sasl())
         });
         let server = self.identity.server();
-        server.request_client_certificates(is_requested && self.config.quic_client_certificates);
+        server.request_client_certificates(is_requested && self.config.native_client_certificates);
     }
 
     /// Ports with equal settings share one configuration, because opening a key store is slow.

@@ -52,7 +52,7 @@ async fn create_topic(builder: ClientBuilder, name: &str) -> ErrorCode {
 
 /// Trusts the users of this CA, and gives `CN=operator` full access.
 fn trust(config: &mut Config, ca: &CertificateAuthority) {
-    config.quic_client_certificates = true;
+    config.native_client_certificates = true;
     config.tls_client_ca.0 = Some(ca.file());
     config.security = Security::Required;
     config.super_users = SuperUsers([Principal::user("CN=operator")].into());
@@ -114,7 +114,7 @@ async fn each_ssl_listener_contributes_its_trust_store_and_rules() {
             trusting(with_rules, &mapped),
             trusting(with_sasl, &sasl),
         ];
-        config.quic_client_certificates = true;
+        config.native_client_certificates = true;
         config.has_authorizer = true;
         config.super_users = SuperUsers([Principal::user("operator")].into());
     });
@@ -154,16 +154,16 @@ async fn the_trust_of_a_listener_does_not_open_the_native_port_by_default() {
     let ca = CertificateAuthority::new("users");
     let rig = Rig::start_with(|config| {
         trust(config, &ca);
-        config.quic_client_certificates = false;
+        config.native_client_certificates = false;
     });
     let operator = presenting(&rig, &ca.user("operator", Expiry::Future));
-    assert_refused(operator, UNSUPPORTED, "quic.client.certificates").await;
+    assert_refused(operator, UNSUPPORTED, "native.client.certificates").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_changes_the_trusted_ca_for_new_connections() {
     let [old, new] = ["old", "new"].map(CertificateAuthority::new);
-    let rig = Rig::start_with(|config| config.quic_client_certificates = true);
+    let rig = Rig::start_with(|config| config.native_client_certificates = true);
     let [of_old, of_new] = [&old, &new].map(|ca| ca.user("operator", Expiry::Future));
     let reload = |ca| {
         let mut next = rig.config().clone();
@@ -195,7 +195,10 @@ async fn a_reload_changes_the_trusted_ca_for_new_connections() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_ca_of_clients_cannot_issue_a_broker() {
     let ca = CertificateAuthority::new("clients");
-    let rigs = start_three(|config| config.tls_client_ca.0 = Some(ca.file()));
+    let rigs = start_three(|config| {
+        config.native_client_certificates = true;
+        config.tls_client_ca.0 = Some(ca.file());
+    });
     let forged = presenting(&rigs[0], &ca.broker(PEER));
     assert_refused(forged, REJECTED, "in the handshake").await;
     let user = presenting(&rigs[0], &ca.user("alice", Expiry::Future));

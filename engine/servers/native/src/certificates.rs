@@ -1,6 +1,6 @@
 //! Maps the certificate of a native client to a principal.
 //!
-//! With `quic.client.certificates`, the native port uses the trust stores and mapping rules of
+//! With `native.client.certificates`, the native port uses the trust stores and mapping rules of
 //! the Kafka listeners on which a certificate is an identity, in their configured order.
 
 use millrace_net::tls::ClientChain;
@@ -24,7 +24,8 @@ pub(super) fn user(
     connection: &Connection,
 ) -> Option<Result<Principal, CertificateFailure>> {
     // A cluster asks for certificates in any case, to recognize its brokers.
-    let chain = ClientChain::of(connection).filter(|_| shard.config().quic_client_certificates)?;
+    let chain =
+        ClientChain::of(connection).filter(|_| shard.config().native_client_certificates)?;
     let (mut untrusted, mut unmapped) = (Vec::new(), None);
     for (index, listener) in shard.config().kafka_listeners().iter().enumerate() {
         let tls = shard.certificates().of_listener(index);

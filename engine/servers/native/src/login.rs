@@ -161,7 +161,8 @@ impl Login {
             false => Rejection::new(
                 ErrorCode::UnsupportedSaslMechanism,
                 "the client certificate identifies no user: the broker needs \
-                 quic.client.certificates with tls.client.ca.file or ssl.client.auth, and the certificate must not be a broker's",
+                 native.client.certificates with tls.client.ca.file or ssl.client.auth, and the \
+                 certificate must not be a broker's",
             ),
         })
     }

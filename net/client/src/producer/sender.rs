@@ -1,6 +1,7 @@
 //! The state that all topics and partitions of a producer share.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -16,6 +17,10 @@ use crate::{Client, ClientError, ErrorCode};
 /// Thirty years, which can still be added to a time.
 const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 
+/// tokio makes a task yield after 128 acquisitions. With one for each record, a caller that sends as
+/// fast as it can would fill no batch between two rounds.
+const RECORDS_PER_BUDGET_UNIT: u32 = 16;
+
 #[derive(Debug)]
 pub(super) struct Sender {
     pub(super) client: Client,
@@ -27,6 +32,8 @@ pub(super) struct Sender {
     pub(super) builders: Builders,
     /// Receives the errors that are retried.
     pub(super) reports: Reports,
+    /// Counts the records approximately, for [`RECORDS_PER_BUDGET_UNIT`].
+    records: AtomicU32,
     sessions: Sessions<Box<Pump>>,
     /// Closed to end the tasks of a transactional producer, even if they have unsent records.
     abandoned: Semaphore,
@@ -47,6 +54,7 @@ impl Sender {
             transaction,
             builders: Builders::default(),
             reports: Reports::default(),
+            records: AtomicU32::new(0),
             sessions: Sessions::default(),
             abandoned: Semaphore::new(0),
         }))
@@ -88,6 +96,13 @@ impl Sender {
                 format!("the record needs {bytes} bytes, but the producer's buffer has {limit}");
             return Err(ClientError::rejected(ErrorCode::MessageTooLarge, message));
         };
+        let count = self.records.load(Ordering::Relaxed).wrapping_add(1);
+        self.records.store(count, Ordering::Relaxed);
+        if !count.is_multiple_of(RECORDS_PER_BUDGET_UNIT)
+            && let Ok(permit) = self.buffer.try_acquire_many(permits)
+        {
+            return Ok(permit);
+        }
         let granted = self.buffer.acquire_many(permits).await;
         granted.map_err(|_| ClientError::Closed)
     }

@@ -267,7 +267,7 @@ settings! {
     quic: SocketAddr = "quic", "0.0.0.0:9644", Restart;
     /// Whether the native port accepts the client certificates that the default Kafka port or an
     /// SSL listener trusts, with the same principals.
-    quic_client_certificates: bool = "quic.client.certificates", "false", Restart;
+    native_client_certificates: bool = "native.client.certificates", "false", Restart;
     /// Listen address of the Kafka protocol (TCP), or none. 0.0.0.0 listens on all IPv4 and IPv6
     /// addresses. Port 0 selects a free port. For several listeners or a secured one, set listeners
     /// instead.

@@ -142,13 +142,19 @@ fn a_partition_with_a_paused_follower_waits_alone() {
         // This is twice the shard's memory. The owner releases a frame once that is written, but
         // another shard holds it until the acknowledgement.
         let frames = (16 << 20) / frame.len() as u64;
-        for _ in 0..frames {
-            producer.send(&frame).await.expect("the channel is open");
-        }
-        producer.begin_close();
-        bystanders.check().await;
-        assert!(!has_acks(&producer), "the others have waited for it");
-        script.act(|it| it.world.resume(ProcessId(2))).await;
+        let sending = async {
+            for _ in 0..frames {
+                producer.send(&frame).await.expect("the channel is open");
+            }
+            producer.begin_close();
+        };
+        let checking = async {
+            millrace_runtime::sleep(std::time::Duration::from_millis(300)).await;
+            bystanders.check().await;
+            assert!(!has_acks(&producer), "the others have waited for it");
+            script.act(|it| it.world.resume(ProcessId(2))).await;
+        };
+        futures_lite::future::zip(sending, checking).await;
         expect_appended(&producer, frames).await;
         assert_eq!(producer.closure().await, closed(ErrorCode::None, 0));
     });
