@@ -41,7 +41,7 @@ pub(super) struct Producer {
 
 enum Writer {
     Plain(millrace_client::Producer),
-    Transactional(TransactionalProducer, Duration),
+    Transactional(Box<TransactionalProducer>, Duration),
 }
 
 /// Hands out records when they are due.
@@ -87,7 +87,10 @@ impl Producer {
             Some(length) => {
                 let mut options = TransactionalOptions::new(plan.name(index));
                 (options.records, options.timeout) = (records, options.timeout + length);
-                Writer::Transactional(client.transactional_producer(options).await?, length)
+                Writer::Transactional(
+                    Box::new(client.transactional_producer(options).await?),
+                    length,
+                )
             }
         };
         let pacer = Pacer {
