@@ -85,7 +85,7 @@ impl fmt::Display for Kind {
 
 /// Generate load on Millrace or any Kafka-compatible broker and report the results.
 #[derive(Debug, Parser)]
-#[command(name = "millrace-bench", version, about, long_about = None, args_override_self = true)]
+#[command(name = "millrace-bench", version = millrace_macros::version!(), about, long_about = None, args_override_self = true)]
 pub struct Options {
     /// The mode to run.
     #[command(subcommand)]

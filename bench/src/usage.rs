@@ -409,7 +409,7 @@ impl Environment {
             cpu: name.unwrap_or_else(|| std::env::consts::ARCH.to_owned()),
             kernel: kernel.trim().to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            commit: option_env!("MILLRACE_COMMIT").map(str::to_owned),
+            commit: millrace_macros::commit!().map(str::to_owned),
         }
     }
 }

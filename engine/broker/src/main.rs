@@ -8,5 +8,5 @@ use millrace_engine::device_memory::DeviceMemory;
 static ALLOCATOR: DeviceMemory = DeviceMemory;
 
 fn main() -> std::process::ExitCode {
-    millrace_engine::process::run(std::env::args_os())
+    millrace_engine::process::run(std::env::args_os(), millrace_macros::version!())
 }

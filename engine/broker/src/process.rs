@@ -47,10 +47,10 @@ const MISCONFIGURED: u8 = 2;
 /// Exit code when the host does not meet a requirement.
 const HOST_UNSUITABLE: u8 = 3;
 
-/// Runs the program. The arguments start with the program name.
-pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+/// Runs the program. The arguments start with the program name, and `--version` prints `version`.
+pub fn run(arguments: impl IntoIterator<Item = OsString>, version: &'static str) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let invocation = match Invocation::parse(arguments.iter().cloned()) {
+    let invocation = match Invocation::parse(arguments.iter().cloned(), version) {
         Ok(invocation) => invocation,
         Err(error) => {
             if error.use_stderr() && command_line::is_dev(&arguments) {

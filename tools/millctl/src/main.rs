@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    millctl::cli::main().into()
+    millctl::cli::main(millrace_macros::version!()).into()
 }

@@ -109,13 +109,17 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// Parses the arguments, which start with the program name.
+    /// Parses the arguments, which start with the program name. `--version` prints `version`.
     ///
     /// # Errors
     /// A clap error, which is also returned for `--help`. It provides the text to print and the
     /// exit code.
-    pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
+    pub fn parse(
+        arguments: impl IntoIterator<Item = OsString>,
+        version: &'static str,
+    ) -> Result<Self, clap::Error> {
         let matches = command()
+            .version(version)
             .try_get_matches_from(arguments)
             .map_err(with_setting_hint)?;
         let (task, matches) = match matches.subcommand() {
@@ -319,7 +323,7 @@ fn command() -> Command {
         .value_parser(clap::value_parser!(PathBuf))
         .global(true);
     Command::new("millrace")
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(crate::VERSION)
         .about("A streaming broker: durable, ordered, one shard per core")
         .after_help(EXIT_CODES)
         .arg(file)
@@ -342,7 +346,7 @@ fn command() -> Command {
         .subcommand(completions_command())
         .subcommand(manual())
         .subcommand(salt_password())
-        .subcommand(Command::new("version").about("Print the version"))
+        .subcommand(Command::new("version").about("Print the version, without the commit"))
 }
 
 fn salt_password() -> Command {
@@ -494,6 +498,7 @@ mod tests {
             std::iter::once("millrace")
                 .chain(arguments.iter().copied())
                 .map(Into::into),
+            crate::VERSION,
         )
     }
 

@@ -17,5 +17,8 @@ pub mod placement;
 pub mod signals;
 pub mod tune;
 
+/// The version that the broker reports. It equals that of `millrace-engine`, which its tests check.
+pub const VERSION: &str = "0.2.0";
+
 /// See `millrace_log`.
 const LOG_TARGET: &str = "millrace_engine";

@@ -1,4 +1,6 @@
-//! The [`macro@boxed`] attribute.
+//! The [`macro@boxed`] attribute, and the macros that identify a build.
+
+mod commit;
 
 use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 
@@ -60,6 +62,28 @@ pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
         code("> + 'future>>"),
         group(Delimiter::Brace, body),
     ])
+}
+
+/// Expands to the commit that is being built, as an `Option<&'static str>`.
+///
+/// It comes from the variable `MILLRACE_COMMIT`, from a source archive, or from git.
+/// A new commit recompiles the calling crate, so call it from a program's `main.rs`.
+/// A build script would instead recompile the package's library and tests, and all their dependents.
+#[proc_macro]
+pub fn commit(_: TokenStream) -> TokenStream {
+    code(&commit::expand(|commit| {
+        format!("Option::<&str>::{commit:?}")
+    }))
+}
+
+/// Expands to the text for `--version`: the calling package's version, and the [`commit!`] in
+/// parentheses if it is known.
+#[proc_macro]
+pub fn version(_: TokenStream) -> TokenStream {
+    code(&commit::expand(|commit| {
+        let suffix = commit.map(|it| format!(" ({it})")).unwrap_or_default();
+        format!(r#"concat!(env!("CARGO_PKG_VERSION"), {suffix:?})"#)
+    }))
 }
 
 /// Replaces the elided lifetimes by `'future`, except in the arguments of closure types.

@@ -136,6 +136,10 @@ fn config_version_and_check_print_to_standard_output() {
         (code, out),
         (Some(0), format!("millrace {}\n", env!("CARGO_PKG_VERSION")))
     );
+    let (code, out, _) = output(millrace(dir.path()).arg("--version"));
+    let words: Vec<_> = out.split_whitespace().take(2).collect();
+    assert_eq!(code, Some(0));
+    assert_eq!(words, ["millrace", env!("CARGO_PKG_VERSION")]);
     let (code, out, err) = output(millrace(dir.path()).arg("check"));
     assert_eq!(code, Some(0), "{out}{err}");
     assert!(out.ends_with("this machine can serve\n"), "{out}");

@@ -206,7 +206,7 @@ pub(super) async fn broker_status(shard: &Rc<Shard>) -> Result<BrokerOverview, R
     let protocols = protocols.map(|it| (it.name.to_string(), it.protocol.name().to_owned()));
     let health = observe::broker_health(shard).await?;
     Ok(BrokerOverview {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: millrace_config::VERSION.to_owned(),
         http: shard.http().map(|http| http.to_string()),
         http_tls: shard.config().https().is_some(),
         listener_protocols: protocols.collect(),

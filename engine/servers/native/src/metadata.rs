@@ -99,7 +99,7 @@ fn with_topics(
 ) -> Metadata {
     Metadata {
         cluster_id: super::callers::visible_cluster_id(shard, caller),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: millrace_config::VERSION.to_owned(),
         broker: shard.broker(),
         shards: shard.shards().get(),
         connected_shard: shard.id(),

@@ -71,7 +71,7 @@ impl Report<'_> {
         transactions::render(&mut page, self.transactions);
         let help = "The Millrace version.";
         let mut build = page.family("build", Kind::Info, Unit::Count, help);
-        build.sample(format_args!("version=\"{}\"", env!("CARGO_PKG_VERSION")), 1);
+        build.sample(format_args!("version=\"{}\"", millrace_config::VERSION), 1);
         let help = "The I/O backend: uring, or portable if io_uring is unavailable.";
         let mut runtime = page.family("runtime", Kind::Info, Unit::Count, help);
         runtime.sample(format_args!("io=\"{}\"", self.broker.io), 1);

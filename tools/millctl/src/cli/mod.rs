@@ -161,11 +161,11 @@ enum Command {
     },
 }
 
-/// Runs `millctl` with the arguments of this process.
+/// Runs `millctl` with the arguments of this process. `--version` prints `version`.
 #[must_use]
-pub fn main() -> Exit {
+pub fn main(version: &'static str) -> Exit {
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    let millctl = parse(&arguments).unwrap_or_else(|error| error.exit());
+    let millctl = parse(&arguments, version).unwrap_or_else(|error| error.exit());
     let json = millctl.json;
     match run(millctl) {
         Ok(()) => Exit::Success,
@@ -178,10 +178,12 @@ pub fn main() -> Exit {
 
 /// Parses a command line. If an argument is unknown, retries with the options moved after the
 /// subcommand.
-fn parse(arguments: &[OsString]) -> Result<Millctl, clap::Error> {
+fn parse(arguments: &[OsString], version: &'static str) -> Result<Millctl, clap::Error> {
     let mut command = Millctl::command();
     let read = |arguments: &[OsString]| {
-        let matches = Millctl::command().try_get_matches_from(arguments)?;
+        let matches = Millctl::command()
+            .version(version)
+            .try_get_matches_from(arguments)?;
         let mut millctl = Millctl::from_arg_matches(&matches)?;
         millctl.broker.record_sources(&matches);
         Ok(millctl)
@@ -346,7 +348,7 @@ mod tests {
     fn options_of_a_command_may_precede_it() {
         let read = |line: &str| {
             let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-            parse(&arguments)
+            parse(&arguments, "1.0.0")
         };
         assert!(read("millctl --partitions 3 topic create t").is_ok());
         assert!(read("millctl topic --json --config a=b create t").is_ok());
@@ -441,7 +443,7 @@ mod tests {
                 let line = line.expect("millctl accepts the command");
                 let line = line.replace("\"$(printf '\\t')\"", "'\t'");
                 let arguments = [vec!["millctl".into()], split_words(&line)].concat();
-                let read = parse(&arguments);
+                let read = parse(&arguments, "1.0.0");
                 let read = read.unwrap_or_else(|error| panic!("{command}: {error}"));
                 let description = format!("{read:?}");
                 assert!(

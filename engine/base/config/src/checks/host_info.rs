@@ -22,6 +22,8 @@ use crate::file_system::space;
 pub struct HostInfo {
     /// The kernel release.
     pub kernel: String,
+    /// The processor architecture, as Rust names it.
+    pub architecture: &'static str,
     /// Cores that this process may use.
     pub cores: usize,
     /// The reason io_uring is unavailable, if it is.
@@ -114,6 +116,7 @@ impl HostInfo {
             kernel: read_line("/proc/sys/kernel/osrelease").unwrap_or_else(|| "unknown".to_owned()),
             cores: available_cores(),
             io_uring: millrace_runtime::probe().err(),
+            architecture: std::env::consts::ARCH,
             io_uring_disabled: sysctl("/proc/sys/kernel/io_uring_disabled"),
             locked_memory: resource_limit(libc::RLIMIT_MEMLOCK),
             has_ipc_lock: std::fs::read_to_string("/proc/self/status")

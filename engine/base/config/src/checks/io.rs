@@ -1,4 +1,6 @@
 //! Selects the shards' runtime: io_uring if the host allows it, otherwise the portable runtime.
+//!
+//! `auto` chooses io_uring only on x86-64, because glommio's wakers rely on its memory ordering.
 
 use millrace_runtime::{Kind, UnavailableReason};
 
@@ -15,6 +17,9 @@ const MIN_LOCKED_MEMORY: u64 = 512 << 10;
 /// Locked memory of one shard, on kernels that count rings as well as their buffers.
 const LOCKED_BY_SHARD: u64 = 324 << 10;
 
+/// The only processor architecture on which the io_uring runtime is known to be sound.
+const URING_ARCHITECTURE: &str = "x86_64";
+
 /// The reason io_uring is unavailable, and the fix.
 struct UringUnavailable {
     problem: String,
@@ -29,7 +34,7 @@ pub fn runtime(config: &Config) -> Kind {
         true => Err(UnavailableReason::Rejected(libc::ENOMEM)),
         false => millrace_runtime::probe(),
     };
-    match config.io {
+    match resolve(config.io, std::env::consts::ARCH) {
         Io::Uring => Kind::Uring,
         Io::Portable => Kind::Portable,
         Io::Auto => match probe() {
@@ -46,7 +51,24 @@ pub fn runtime(config: &Config) -> Kind {
     }
 }
 
+fn resolve(io: Io, architecture: &str) -> Io {
+    match io {
+        Io::Auto if architecture != URING_ARCHITECTURE => Io::Portable,
+        _ => io,
+    }
+}
+
 pub(super) fn evaluate(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
+    let architecture = host.architecture;
+    if resolve(config.io, architecture) == Io::Portable {
+        return;
+    }
+    if architecture != URING_ARCHITECTURE {
+        findings.push(warning(
+            format!("io = uring relies on the memory ordering of x86-64, and could crash the broker on {architecture}"),
+            "set io = auto, which runs without io_uring on this processor",
+        ));
+    }
     let Some(UringUnavailable { problem, fix }) = blocker(host) else {
         return findings.extend(rings_of_all_shards(host, config));
     };
@@ -67,7 +89,7 @@ pub(super) fn evaluate(host: &HostInfo, config: &Config, findings: &mut Vec<Find
 fn rings_of_all_shards(host: &HostInfo, config: &Config) -> Option<Finding> {
     let shards = config.cores.shards(host.cores).get();
     let (limit, needed) = (host.locked_memory.soft, u64::from(shards) * LOCKED_BY_SHARD);
-    (limit < needed && !host.has_ipc_lock && config.io != Io::Portable).then(|| {
+    (limit < needed && !host.has_ipc_lock).then(|| {
         warning(
             format!(
                 "only {limit} bytes of memory can be locked, and io_uring may need {needed} for {shards} shards"
@@ -194,6 +216,21 @@ mod tests {
             assert_eq!(findings(26, root, io), []);
         }
         assert_eq!(findings(26, user, "portable"), []);
+    }
+
+    #[test]
+    fn auto_chooses_the_portable_runtime_on_arm64() {
+        assert_eq!(resolve(Io::Auto, "x86_64"), Io::Auto);
+        assert_eq!(resolve(Io::Auto, "aarch64"), Io::Portable);
+        assert_eq!(resolve(Io::Uring, "aarch64"), Io::Uring);
+        let blocked = findings_for(|host| {
+            host.architecture = "aarch64";
+            host.io_uring = Some(UnavailableReason::Rejected(libc::EPERM));
+        });
+        assert_eq!(blocked, []);
+        let uring = Layers::default().flag("io", "uring").unwrap();
+        let explicit = findings_with(uring, |host| host.architecture = "aarch64");
+        assert_one(&explicit, Severity::Warning, &["aarch64", "io = auto"]);
     }
 
     #[test]

@@ -286,6 +286,7 @@ mod tests {
             kernel: "6.12.0".to_owned(),
             cores: 4,
             io_uring: None,
+            architecture: "x86_64",
             io_uring_disabled: Some(0),
             locked_memory: unlimited,
             has_ipc_lock: false,

@@ -370,7 +370,7 @@ settings! {
     /// and the detection of pauses.
     shard_stall: Period = "shard.stall.ms", "500", Restart;
     /// I/O backend: uring (io_uring), portable (epoll and threads, which uses more CPU), or auto
-    /// for io_uring if the host or container allows it.
+    /// for io_uring on x86-64 if the host or container allows it.
     io: Io = "io", "auto", Restart;
     /// How files are written: direct (O_DIRECT), or buffered (through the page cache, for
     /// development on file systems without O_DIRECT).

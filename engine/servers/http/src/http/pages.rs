@@ -207,7 +207,7 @@ fn redirect_to_console() -> Reply {
 
 /// Lists the pages for programs.
 fn index(shard: &Shard) -> Reply {
-    let (broker, version) = (shard.broker(), env!("CARGO_PKG_VERSION"));
+    let (broker, version) = (shard.broker(), millrace_config::VERSION);
     let width = paths().map(str::len).max().unwrap_or(0);
     let pages = PAGES
         .iter()

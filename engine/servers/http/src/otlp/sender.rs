@@ -59,7 +59,7 @@ impl Sender {
             ("service.name", "millrace".to_owned()),
             ("service.namespace", data.cluster_id.clone()),
             ("service.instance.id", self.broker.to_string()),
-            ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("service.version", millrace_config::VERSION.to_owned()),
         ]);
         self.send_metrics(&resource, data);
         self.send_traces(&resource, data);

@@ -75,7 +75,7 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     let uptime = millrace_runtime::elapsed(shard.started_at()).as_millis();
     Ok(json(&Cluster {
         cluster_id: shard.cluster_id().to_owned(),
-        version: env!("CARGO_PKG_VERSION"),
+        version: millrace_config::VERSION,
         broker: shard.broker().0,
         controller: status.quorum.leader.map(|leader| leader.0),
         started_ms: clock::timestamp().0 - i64::try_from(uptime).unwrap_or(0),
