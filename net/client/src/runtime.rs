@@ -13,16 +13,24 @@ use crate::RuntimeKind;
 
 /// A runtime's tasks and timers.
 #[derive(Clone, Debug)]
-pub(crate) struct Runtime(Arc<dyn quinn::Runtime>);
+pub(crate) struct Runtime(
+    Arc<dyn quinn::Runtime>,
+    #[allow(dead_code, reason = "read only with tokio on Linux")] RuntimeKind,
+);
 
 impl Runtime {
     pub(crate) fn new(kind: RuntimeKind) -> Self {
         match kind {
             #[cfg(feature = "tokio")]
-            RuntimeKind::Tokio => Self(Arc::new(quinn::TokioRuntime)),
+            RuntimeKind::Tokio => Self(Arc::new(quinn::TokioRuntime), kind),
             #[cfg(feature = "glommio")]
-            RuntimeKind::Glommio => Self(Arc::new(millrace_net::ShardRuntime::default())),
+            RuntimeKind::Glommio => Self(Arc::new(millrace_net::ShardRuntime::default()), kind),
         }
+    }
+
+    #[cfg(all(feature = "tokio", target_os = "linux"))]
+    pub(crate) fn kind(&self) -> RuntimeKind {
+        self.1
     }
 
     pub(crate) fn quinn(&self) -> Arc<dyn quinn::Runtime> {

@@ -16,7 +16,7 @@ use rustls::crypto::ring;
 
 use crate::ConnectOptions;
 use crate::runtime::Runtime;
-use crate::socket::{Socket, UnreachableSender};
+use crate::socket::{UnreachableSender, wrap};
 
 /// Maximum unacknowledged bytes across all streams of a connection.
 const SEND_WINDOW_BYTES: u64 = 16 << 20;
@@ -109,7 +109,7 @@ fn socket(
     broker: SocketAddr,
     runtime: &Runtime,
     unreachable: &UnreachableSender,
-) -> std::io::Result<Arc<Socket>> {
+) -> std::io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
     let bind_addr: SocketAddr = match broker {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -120,7 +120,7 @@ fn socket(
     // A smaller buffer only reduces throughput.
     let _ = state.set_recv_buffer_size(UdpSockRef::from(&socket), SOCKET_BUFFER_BYTES);
     let _ = state.set_send_buffer_size(UdpSockRef::from(&socket), SOCKET_BUFFER_BYTES);
-    Socket::new(socket, runtime, unreachable.clone())
+    wrap(socket, runtime, unreachable.clone())
 }
 
 /// Returns an initial connection id that the broker's kernel steers to this shard. The shard is the

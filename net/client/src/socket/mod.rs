@@ -6,6 +6,9 @@
 //! Such an error never closes the endpoint. It is passed to the connection's owner, which decides
 //! how to react.
 
+#[cfg(all(feature = "tokio", target_os = "linux"))]
+mod epoll;
+
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 use std::pin::Pin;
@@ -34,8 +37,11 @@ impl UnreachableSender {
         UnreachableReceiver(self.0.subscribe())
     }
 
-    fn notify(&self) {
-        self.0.send_replace(());
+    fn report(&self, error: &io::Error) {
+        tracing::trace!(%error, "the socket reported an error for a datagram");
+        if error.kind() == io::ErrorKind::ConnectionRefused {
+            self.0.send_replace(());
+        }
     }
 }
 
@@ -53,38 +59,33 @@ impl UnreachableReceiver {
     }
 }
 
-/// A connected UDP socket that reports ICMP errors instead of failing.
+/// Adapts a connected UDP socket to `runtime`, so that it reports ICMP errors instead of failing.
+pub(crate) fn wrap(
+    socket: UdpSocket,
+    runtime: &Runtime,
+    unreachable: UnreachableSender,
+) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+    #[cfg(all(feature = "tokio", target_os = "linux"))]
+    if matches!(runtime.kind(), crate::RuntimeKind::Tokio) {
+        return Ok(Arc::new(epoll::EpollSocket::new(socket, unreachable)?));
+    }
+    Ok(Arc::new(Socket {
+        error_socket: socket.try_clone()?,
+        inner: runtime.quinn().wrap_udp_socket(socket)?,
+        unreachable,
+        is_unanswered: AtomicBool::new(false),
+    }))
+}
+
+/// The runtime's own socket, with its ICMP errors.
 #[derive(Debug)]
-pub(crate) struct Socket {
+struct Socket {
     inner: Arc<dyn AsyncUdpSocket>,
     /// A clone of the socket, for reading its pending error.
     error_socket: UdpSocket,
     unreachable: UnreachableSender,
     /// Whether a datagram was sent since the last receive. Only then can an error be pending.
     is_unanswered: AtomicBool,
-}
-
-impl Socket {
-    pub(crate) fn new(
-        socket: UdpSocket,
-        runtime: &Runtime,
-        unreachable: UnreachableSender,
-    ) -> io::Result<Arc<Self>> {
-        let error_socket = socket.try_clone()?;
-        Ok(Arc::new(Self {
-            inner: runtime.quinn().wrap_udp_socket(socket)?,
-            error_socket,
-            unreachable,
-            is_unanswered: AtomicBool::new(false),
-        }))
-    }
-
-    fn handle_error(&self, report: &io::Error) {
-        tracing::trace!(%report, "the socket reported an error for a datagram");
-        if report.kind() == io::ErrorKind::ConnectionRefused {
-            self.unreachable.notify();
-        }
-    }
 }
 
 impl AsyncUdpSocket for Socket {
@@ -97,7 +98,7 @@ impl AsyncUdpSocket for Socket {
         if self.is_unanswered.swap(true, Ordering::Relaxed)
             && let Ok(Some(report)) = self.error_socket.take_error()
         {
-            self.handle_error(&report);
+            self.unreachable.report(&report);
         }
         self.inner.try_send(transmit)
     }
@@ -113,7 +114,7 @@ impl AsyncUdpSocket for Socket {
             match self.inner.poll_recv(cx, buffers, metas) {
                 Poll::Ready(Err(report)) if reports < MAX_ICMP_ERRORS => {
                     reports += 1;
-                    self.handle_error(&report);
+                    self.unreachable.report(&report);
                 }
                 Poll::Ready(received) => {
                     self.is_unanswered.store(false, Ordering::Relaxed);
