@@ -122,7 +122,7 @@ mod tests {
             };
             let value = vec![0; size];
             builder
-                .append(key, Some(&value), [header].into_iter(), Timestamp(time))
+                .append(key, Some(&value), [header], Timestamp(time))
                 .unwrap();
         }
         let spec = BatchSpec {
