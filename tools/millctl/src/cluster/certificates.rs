@@ -306,6 +306,8 @@ impl CertificateAuthority {
         let mut params = CertificateParams::new(names)?;
         let subject = format!("Millrace broker {}", name.broker);
         params.distinguished_name.push(DnType::CommonName, subject);
+        // Strict verifiers, such as that of Python 3.13, require this extension.
+        params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
