@@ -334,7 +334,11 @@ impl Partition {
 
     /// Counts the data sent to a consumer in the metrics.
     pub fn count_consumed(&self, run: &crate::pages::Run) {
-        self.stats.count_consumed(run, self.is_follower());
+        let is_follower = self.is_follower();
+        if is_follower {
+            self.context.has_follower_consumers.set(true);
+        }
+        self.stats.count_consumed(run, is_follower);
     }
 
     /// Returns the bytes sent to consumers since the partition was opened.

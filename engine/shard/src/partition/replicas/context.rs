@@ -106,6 +106,8 @@ pub struct ReplicaContext {
     /// The shard's logs that are damaged, have failed or are out of space.
     pub problems: LogProblems,
     pub(crate) follower_waits: FollowerWaits,
+    /// Whether a consumer has ever read from a partition that this shard follows.
+    pub(crate) has_follower_consumers: Cell<bool>,
     pub(crate) sharing_logs: SharingLogs,
     /// The marks of unverified epochs that are not stored yet. `None` while no task stores any.
     pub(crate) pending_marks: RefCell<Option<Vec<EpochMark>>>,
@@ -150,6 +152,7 @@ impl ReplicaContext {
             remote: Rc::default(),
             problems: LogProblems::default(),
             follower_waits: FollowerWaits::default(),
+            has_follower_consumers: Cell::new(false),
             sharing_logs: SharingLogs::default(),
             pending_marks: RefCell::default(),
             warnings_at_opening: RefCell::default(),

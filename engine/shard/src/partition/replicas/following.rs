@@ -10,8 +10,8 @@ use millrace_net::TimeSlice;
 use millrace_replication::partition::{FollowerInput, Input, LeaderMessage, SessionId};
 use millrace_storage::ReplicaRun;
 use millrace_wire::{
-    ChunkQueue, LeaderBody, LeaderRecord, MessageReader, RecordReader, ReplicaMark, ReplicaOpen,
-    ReplicaOpened, Response, StreamKind, encode,
+    ChunkQueue, FollowerBody, LeaderBody, LeaderRecord, MessageReader, RecordReader, ReplicaMark,
+    ReplicaOpen, ReplicaOpened, Response, StreamKind, encode,
 };
 
 use super::context::ReplicaContext;
@@ -21,6 +21,7 @@ use super::stream::{
     Incoming, Outgoing, StreamClass, StreamEnded, chunk_with_timeout, put_record, unless_stalled,
 };
 use super::translate::{leader_message, watermark};
+use super::watermark_delay::announcement;
 use crate::budget::Permit;
 use crate::partition::Partition;
 
@@ -84,7 +85,9 @@ async fn follow_stream(
     let open = encode(StreamKind::Replicate, &open).map_err(|_| "the stream cannot be opened")?;
     let writing = async {
         outgoing.write(&mut [open]).await.map_err(|_| ENDED)?;
-        write(puller, &mut outgoing).await.map_err(|_| ENDED)
+        write(context, puller, &mut outgoing)
+            .await
+            .map_err(|_| ENDED)
     };
     let reading = async {
         let buffered = read_open_response(puller, &mut incoming).await?;
@@ -103,8 +106,14 @@ async fn follow_stream(
 }
 
 /// Writes queued messages until no partition is followed any more.
-async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), StreamEnded> {
+async fn write(
+    context: &ReplicaContext,
+    puller: &Puller,
+    outgoing: &mut impl Outgoing,
+) -> Result<(), StreamEnded> {
     let mut records = BytesMut::new();
+    // A leader assumes that a follower has consumers.
+    let mut announced = true;
     loop {
         let changed = puller.latest_messages.changed().notified();
         for _ in 0..MESSAGES_PER_WRITE {
@@ -112,6 +121,11 @@ async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), Stre
                 break;
             };
             put_record(&record, &mut records);
+            let has_consumers = context.has_follower_consumers.get();
+            if has_consumers != announced && matches!(record.body, FollowerBody::Progress(_)) {
+                announced = has_consumers;
+                put_record(&announcement(has_consumers), &mut records);
+            }
         }
         if !records.is_empty() {
             outgoing.write(&mut [records.split().freeze()]).await?;

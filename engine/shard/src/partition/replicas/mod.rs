@@ -48,6 +48,7 @@ mod throttle;
 mod tier_messages;
 pub mod translate;
 mod wake_times;
+mod watermark_delay;
 
 pub use catch_up_rate::ProducerLoad;
 pub use context::{ReplicaContext, ReplicaContextParts};

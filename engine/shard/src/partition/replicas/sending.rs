@@ -31,7 +31,7 @@ use millrace_replication::partition::{
 };
 use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::ReadError;
-use millrace_wire::{LeaderBody, LeaderRecord};
+use millrace_wire::{FollowerRecord, LeaderBody, LeaderRecord};
 
 use super::backlog::Backlogs;
 use super::context::ReplicaContext;
@@ -41,6 +41,7 @@ use super::stream::{Outgoing, StreamClass, StreamEnded, put_record};
 use super::throttle::{ApplicableLimits, Permission, RECHECK_INTERVAL};
 use super::tier_messages::TierMessages;
 use super::translate::{leader_body, wire_mark};
+use super::watermark_delay::WatermarkDelay;
 use crate::join::now_or_never;
 use crate::pages::local_page::share;
 use crate::pages::{Frames, Run};
@@ -59,10 +60,6 @@ const MAX_LIVE_LAG_BYTES: u64 = 1 << 20;
 
 /// Maximum number of messages in one write, about 100 KiB.
 const MESSAGES_PER_WRITE: usize = 1024;
-
-/// Time for which a watermark waits to be sent together with frames. Only consumers that read from
-/// the follower need it, and each packet wakes the follower's shard, which is busy storing frames.
-const WATERMARK_LINGER: Duration = Duration::from_millis(1);
 
 /// A request to send frames in a session; see
 /// [`millrace_replication::partition::Effect::SendFrames`].
@@ -124,6 +121,7 @@ struct PendingRead<'a> {
 pub struct FollowerStream {
     pub(super) follower: BrokerId,
     pub(super) tiers: TierMessages,
+    watermark_delay: WatermarkDelay,
     messages: LatestMessages<(SessionId, LeaderBody)>,
     /// Whether a message other than a watermark is queued.
     is_urgent: Cell<bool>,
@@ -144,6 +142,7 @@ impl FollowerStream {
         Rc::new(Self {
             follower,
             tiers: TierMessages::default(),
+            watermark_delay: WatermarkDelay::default(),
             messages: LatestMessages::default(),
             is_urgent: Cell::new(false),
             live: RefCell::default(),
@@ -164,6 +163,16 @@ impl FollowerStream {
                 self.request_flush();
             }
         }
+    }
+
+    /// Adapts the delay of watermarks to a follower's record. Returns whether that is all it says.
+    pub(super) fn observe(&self, record: &FollowerRecord) -> bool {
+        let before = self.watermark_delay.get();
+        let is_announcement = self.watermark_delay.observe(record);
+        if self.watermark_delay.get() < before {
+            self.messages.changed().notify();
+        }
+        is_announcement
     }
 
     /// Makes the writer send the queued messages without waiting for frames.
@@ -273,7 +282,10 @@ impl FollowerStream {
             let changed = self.messages.changed().notified();
             if !self.messages.is_empty() && !self.has_more_than_watermarks() {
                 let since = *lingering_since.get_or_insert_with(millrace_runtime::now);
-                let remaining = WATERMARK_LINGER.saturating_sub(millrace_runtime::elapsed(since));
+                let remaining = self
+                    .watermark_delay
+                    .get()
+                    .saturating_sub(millrace_runtime::elapsed(since));
                 if !remaining.is_zero() {
                     or(changed, async {
                         sleep(remaining).await;
@@ -283,6 +295,9 @@ impl FollowerStream {
                 }
             }
             lingering_since = None;
+            if !self.messages.is_empty() {
+                self.watermark_delay.record_sent();
+            }
             if self.is_urgent.replace(false) {
                 self.tiers.drain(&mut records, &mut chunks);
             }

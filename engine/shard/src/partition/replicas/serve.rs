@@ -161,6 +161,9 @@ impl<P: FindPartition> Reader<P> {
     }
 
     async fn handle_message(self: &Rc<Self>, record: FollowerRecord) {
+        if self.stream.observe(&record) {
+            return;
+        }
         let log = record.log;
         if let Some(partition) = self.partitions.open(log) {
             return self.forward(&partition, &record);
