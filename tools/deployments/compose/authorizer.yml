@@ -1,7 +1,7 @@
 # An authorizer without logins, only advertised listeners, and a single broker's ZooKeeper setting.
 services:
   kafka:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["9092:9092", "29092:29092"]
     environment:
       KAFKA_BROKER_ID: 1

@@ -1,7 +1,7 @@
 # Bitnami's users and certificate directory, started by its scripts as its user.
 services:
   kafka:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     user: "1001"
     command: /opt/bitnami/scripts/kafka/entrypoint.sh /opt/bitnami/scripts/kafka/run.sh
     volumes:

@@ -1,7 +1,7 @@
 # The variables and the volume of Bitnami's image, with an empty advertised host.
 services:
   kafka:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     volumes: ["data:/bitnami"]
     environment:
       KAFKA_CFG_NODE_ID: 0

@@ -1,7 +1,7 @@
 # TLS with client certificates on every listener. The stores are PKCS12, despite their names.
 services:
   broker:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["9093:9093"]
     volumes: ["./secrets:/etc/kafka/secrets"]
     environment:

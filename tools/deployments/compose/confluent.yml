@@ -1,7 +1,7 @@
 # Listeners bound to a host name, and the variables of Confluent's platform.
 services:
   broker:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["9092:9092"]
     command: /etc/confluent/docker/run
     environment:

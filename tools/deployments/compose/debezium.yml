@@ -1,7 +1,7 @@
 # The variables of Debezium's image.
 services:
   kafka:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     user: "1001"
     volumes: ["data:/kafka/data"]
     environment:

@@ -1,7 +1,7 @@
 # SASL/PLAIN without TLS on every listener, with the users in a JAAS file.
 services:
   broker:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["9094:9094"]
     volumes: ["./secrets:/etc/kafka/secrets"]
     environment:

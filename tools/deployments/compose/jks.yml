@@ -1,7 +1,7 @@
 # JKS stores and optional client certificates beside a plaintext listener. The command edits Confluent's scripts.
 services:
   kafka:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["9092:9092"]
     volumes:
       - ./secrets/broker.jks:/etc/kafka/secrets/broker.jks

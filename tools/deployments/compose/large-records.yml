@@ -1,7 +1,7 @@
 # Three listeners, records of up to 50 MB, a volume and a health check with nc.
 services:
   kafka:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["29092:29092"]
     volumes: ["data:/var/lib/kafka/data", "logs:/var/lib/kafka/log", "keys:/etc/kafka/secrets"]
     healthcheck:

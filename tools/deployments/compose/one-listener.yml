@@ -1,7 +1,7 @@
 # One listener, JVM options and a health check with nc on the service's name.
 services:
   kafka:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     healthcheck:
       test: nc -z kafka 9092
     environment:

@@ -10,21 +10,21 @@ x-common: &common
   KAFKA_LOG_DIRS: /tmp/kraft-combined-logs
 services:
   kafka-1:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["29092:9092"]
     environment:
       <<: *common
       KAFKA_NODE_ID: 1
       KAFKA_ADVERTISED_LISTENERS: INSIDE://kafka-1:19092,HOST://localhost:29092
   kafka-2:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["39092:9092"]
     environment:
       <<: *common
       KAFKA_NODE_ID: 2
       KAFKA_ADVERTISED_LISTENERS: INSIDE://kafka-2:19092,HOST://localhost:39092
   kafka-3:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["49092:9092"]
     environment:
       <<: *common

@@ -1,7 +1,7 @@
 # One node with an inside and an outside listener, in the style of Apache's image.
 services:
   broker:
-    image: millrace-kafka:0.1.0
+    image: millrace-kafka:0.2.0
     ports: ["9092:9092"]
     environment:
       KAFKA_NODE_ID: 1

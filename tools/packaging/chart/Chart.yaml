@@ -3,5 +3,5 @@ name: millrace
 description: A cluster of Millrace, the streaming broker for Kafka's clients
 type: application
 # `tools/packaging/build chart` sets both to the version of the broker.
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.2.0
+appVersion: 0.2.0
