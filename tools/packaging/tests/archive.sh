@@ -12,6 +12,7 @@ export HOME=$work
 mkdir "$root"
 tar -xzf "$archive" -C "$root" --strip-components=1 --no-same-owner
 doc=$root/share/doc/millrace
+has_notices "$doc/THIRD-PARTY-NOTICES"
 
 : 'Debian 12, Ubuntu 22.04 and Red Hat 9 have no later glibc'
 test "$(objdump -T "$root"/bin/* | grep -o 'GLIBC_[0-9.]*' | sort -uV | tail -1)" = "$(printf 'GLIBC_2.34\n')"

@@ -15,6 +15,7 @@ load() {
     tar -C "$archive" -cf "$work/unpacked" "${layers[@]}"
     at_most "$3" "$work/unpacked"
     for layer in "${layers[@]}"; do tar -xf "$archive/$layer" -C "$root"; done
+    has_notices "$root/usr/share/doc/millrace/THIRD-PARTY-NOTICES.gz"
     (($(grep -c 'BEGIN CERTIFICATE' "$root/etc/ssl/certs/ca-certificates.crt") > 100))
     IFS=: read -r _ _ uid gid _ < <(grep ":x:$(jq -r '.config.User | split(":")[0]' "$config"):" "$root/etc/passwd")
     runc spec --bundle "$bundle"

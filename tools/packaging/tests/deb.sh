@@ -4,6 +4,8 @@
 
 build 1 deb
 build 2 deb
+dpkg-deb --fsys-tarfile "$work"/packages-1/*.deb | tar -xO ./usr/share/doc/millrace/THIRD-PARTY-NOTICES >"$work/notices"
+has_notices "$work/notices"
 if command -v lintian >/dev/null; then
     # Only releases have a maintainer address (DEBEMAIL), and this is not an official Debian
     # package.

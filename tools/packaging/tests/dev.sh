@@ -22,6 +22,7 @@ serves_a_test() {
 python3 -m venv "$work/venv"
 "$work/venv/bin/pip" install --quiet --disable-pip-version-check --no-index "$work"/packages-1/*.whl
 serves_a_test "$work/venv/bin/millrace"
+has_notices "$work"/venv/lib/*/site-packages/millrace-*.dist-info/licenses/THIRD-PARTY-NOTICES
 "$work/venv/bin/pip" uninstall --quiet --yes millrace
 test ! -e "$work/venv/bin/millrace"
 
@@ -29,3 +30,4 @@ mkdir "$work/project"
 echo '{"private": true}' >"$work/project/package.json"
 (cd "$work/project" && npm install --offline --no-audit --no-fund --silent "$work"/packages-1/*-npm.tgz)
 serves_a_test "$work/project/node_modules/.bin/millrace"
+has_notices "$work/project/node_modules/millrace/THIRD-PARTY-NOTICES"

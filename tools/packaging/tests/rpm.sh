@@ -8,6 +8,7 @@ echo '%_binary_payload w1.gzdio' >"$work/.rpmmacros"
 export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
 HOME=$work build 1 rpm
 HOME=$work build 2 rpm
+rpm --query --list --package "$work"/packages-1/*.rpm | grep -x /usr/share/licenses/millrace/THIRD-PARTY-NOTICES
 debian "$work/rpm"
 mkdir "$work/rpm/packages"
 cp "$work"/packages-[12]/*.rpm "$work/rpm/packages"
