@@ -15,7 +15,12 @@ doc=$root/share/doc/millrace
 has_notices "$doc/THIRD-PARTY-NOTICES"
 
 : 'Debian 12, Ubuntu 22.04 and Red Hat 9 have no later glibc'
-test "$(objdump -T "$root"/bin/* | grep -o 'GLIBC_[0-9.]*' | sort -uV | tail -1)" = "$(printf 'GLIBC_2.34\n')"
+glibc=$(objdump -T "$root"/bin/* | grep -o 'GLIBC_[0-9.]*' | sort -uV | tail -1)
+if [[ $glibc != GLIBC_2.34 ]]; then
+    echo "error: the programs require $glibc for these functions:"
+    objdump -T "$root"/bin/* | grep -F "$glibc"
+    exit 1
+fi
 test "$(names "$root/bin")" = 'millctl millrace'
 for program in millrace millctl; do
     "$root/bin/$program" --version

@@ -52,7 +52,8 @@ impl Change {
     /// `at` is the position of the percentile in [`Noise::log_errors`].
     fn new(ratio: f64, [before, after]: [&Noise; 2], at: usize) -> Option<Self> {
         let row = before.slices.min(after.slices).checked_sub(MIN_SLICES)?;
-        let error = before.log_errors[at].hypot(after.log_errors[at]);
+        // `hypot` would require glibc 2.35, which Red Hat 9 lacks.
+        let error = (before.log_errors[at].powi(2) + after.log_errors[at].powi(2)).sqrt();
         let margin = (T_99[row.min(T_99.len() - 1)] * error).exp();
         let verdict = match margin.max(MIN_RATIO) {
             limit if ratio > limit => "higher",
