@@ -113,7 +113,7 @@ part_chaos() {
     local commit seed
     step 'chaos: brokers and clients under faults' tools/chaos/run --bin "$programs" --rounds 12 --seed 1 --faults kill,pause,kill-all,cut,cut-one-way,full-disk,move,roll,cut+kill,full-disk+pause,move+kill
     release || return 0
-    for commit in 9c5adb1 5f9e866; do
+    for commit in 9c5adb1 5f9e866 98ee0d0e; do
         step "chaos: rolling upgrade from $commit" tools/chaos/upgrade "$commit" --bin "$programs"
     done
     step 'chaos: producer stalls caused by one faulty broker' tools/chaos/stalls --bin "$programs"
@@ -240,4 +240,16 @@ part_sanitizers() {
     for sanitizer in address thread; do
         step "sanitizer: $sanitizer" tools/sanitize/run "$sanitizer" --seconds 120 --millctl "$programs/millctl"
     done
+}
+
+# The arm64 programs are debug builds, which compile sooner and also check their assertions.
+arm64_guests() {
+    tools/guest/cross-build
+    tools/guest/run --binaries target/arm64/aarch64-unknown-linux-gnu/debug
+}
+
+part_guests() {
+    step 'installation of QEMU and the cross compiler' tools/guest/run --install
+    step 'guests: x86-64' tools/guest/run --binaries "$programs"
+    step 'guests: arm64' arm64_guests
 }
