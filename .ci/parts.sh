@@ -17,6 +17,7 @@ minimum_rust() {
 part_source() {
     step 'format' cargo fmt --all --check
     step 'layers' .ci/layers
+    step 'excerpts in the manual' .ci/excerpts
     step 'Python: ruff and mypy' .ci/python
     step 'the differences from Kafka in the manual' tools/interop/compare --manual check
     step 'pure crates and deterministic shards' .ci/purity
@@ -103,8 +104,18 @@ bench_smoke() {
     "$bench" produce --duration 1s --limits --limits-duration 100ms
 }
 
+# Each example fails unless it reads back what was acknowledged. The tests have already built them.
+engine_examples() (
+    cargo build --locked --workspace --examples --quiet
+    cd target
+    for source in ../engine/shard/examples/*.rs; do
+        timeout 120 "debug/examples/$(basename "$source" .rs)" 100
+    done
+)
+
 part_tours() {
     step 'documentation tours' env BIN="$programs" .ci/tour README.md tools/README.md docs/storage.md
+    step 'examples of the engine' engine_examples
     step 'bench smoke' bench_smoke
     step 'fuzz smoke' "$programs/millrace-fuzz" --seconds 20
 }
