@@ -97,7 +97,7 @@ scripted! { Stalls:
     detects_hung_disk_in_isr: metadata DiskFaultIgnored in 2;
     detects_slow_disk_in_isr: metadata DiskFaultIgnored in 3;
     detects_disconnected_follower_in_isr: replicas DisconnectedStays in 5;
-    detects_isolated_broker_serving_clients: engine OutdatedBrokerServes in 6;
+    detects_isolated_broker_serving_clients: engine OutdatedBrokerServes in 15;
     detects_replica_missing_tombstones: replicas MissedTombstones in 7;
     detects_transactions_stalled_by_failed_link: engine NoRelay in 8;
 }

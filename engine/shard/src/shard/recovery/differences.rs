@@ -19,6 +19,10 @@ use crate::shard::Shard;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
+/// How long a follower waits to learn that its newest records are committed, and how often it looks.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+const COMMIT_INTERVAL: Duration = Duration::from_millis(5);
+
 /// The reason why two replicas are not known to be equal.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(super) enum Mismatch {
@@ -39,7 +43,8 @@ pub(super) async fn compare(
     partition: &Partition,
     should_continue: impl Fn() -> bool,
 ) -> Result<bool, Mismatch> {
-    let (mut next, end, mut advanced_at) = (Offset::ZERO, partition.last_high_watermark(), now());
+    let end = committed_end(shard, partition).await;
+    let (mut next, mut advanced_at) = (Offset::ZERO, now());
     let (mut unrepaired, mut has_differed) = (None, false);
     while next < end
         && should_continue()
@@ -73,6 +78,19 @@ pub(super) async fn compare(
         }
     }
     unrepaired.map_or(Ok(has_differed), Err)
+}
+
+/// Returns the high watermark, once it covers the stored records. A follower learns it late, and
+/// would otherwise skip its newest records, or after a restart all of them.
+async fn committed_end(shard: &Shard, partition: &Partition) -> Offset {
+    let (stored, started_at) = (partition.log().written_end(), now());
+    while partition.last_high_watermark() < stored
+        && elapsed(started_at) < COMMIT_TIMEOUT
+        && online_leader(shard, partition.id()).is_some()
+    {
+        sleep(COMMIT_INTERVAL).await;
+    }
+    partition.last_high_watermark()
 }
 
 /// Finds out whose records differ. A follower gives up its own only if no other in-sync follower
