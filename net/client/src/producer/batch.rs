@@ -10,7 +10,8 @@ use millrace_model::{
 
 use super::builders::Builder;
 use super::inbox::{OpenBatch, Reservation};
-use super::record::Completion;
+use super::record::{BatchPosition, Completion};
+use crate::ClientError;
 
 /// Short frames share an allocation of this size, which each of them keeps alive.
 const BUFFER_LEN: usize = 16 << 10;
@@ -30,7 +31,7 @@ pub(super) struct Batch {
     /// The number of times the broker reported the batch as corrupt.
     pub(super) corruption_errors: u32,
     pub(super) completion: Completion,
-    _reservation: Option<Reservation>,
+    reservation: Option<Reservation>,
 }
 
 #[derive(Debug)]
@@ -50,8 +51,14 @@ impl Batch {
             rejection: None,
             corruption_errors: 0,
             completion: open.completion,
-            _reservation: open.reservation,
+            reservation: open.reservation,
         }
+    }
+
+    /// Sets the result, after releasing the buffer, so that a waiter finds that room free.
+    pub(super) fn finish(self, result: Result<BatchPosition, ClientError>) {
+        drop(self.reservation);
+        self.completion.complete(result);
     }
 
     /// Returns whether the batch has been encoded, which binds it to one log.

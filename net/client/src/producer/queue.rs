@@ -199,7 +199,7 @@ impl Queue {
                     self.gap |= batch.stamp.is_some();
                     let rejection =
                         ClientError::rejected(ErrorCode::InvalidRecord, error.to_string());
-                    batch.completion.complete(Err(rejection));
+                    batch.finish(Err(rejection));
                     if self.gap && !self.reset_sequences() {
                         return Next::Wait(None);
                     }
@@ -223,7 +223,7 @@ impl Queue {
                 append_timestamp: Timestamp::NONE,
             };
             for batch in self.in_flight.drain(..) {
-                batch.completion.complete(Ok(stored));
+                batch.finish(Ok(stored));
             }
             self.progress = true;
         }
@@ -241,14 +241,14 @@ impl Queue {
         match ack.error() {
             ErrorCode::None => {
                 let base_offset = Some(ack.base_offset);
-                batch.completion.complete(Ok(BatchPosition {
+                batch.finish(Ok(BatchPosition {
                     base_offset,
                     append_timestamp,
                 }));
             }
             // The batch is stored, but is older than the five that the broker remembers.
             ErrorCode::DuplicateSequenceNumber if stamped => {
-                batch.completion.complete(Ok(BatchPosition {
+                batch.finish(Ok(BatchPosition {
                     base_offset: None,
                     append_timestamp,
                 }));
@@ -269,7 +269,7 @@ impl Queue {
             code if code.is_retriable() => {
                 batch.rejection = Some(code);
                 match code == ErrorCode::CorruptMessage && exceeds_corruption_limit(&mut batch) {
-                    true => self.fail_batch(&batch, self.corruption_error()),
+                    true => self.fail_batch(self.corruption_error(), batch),
                     false => self.schedule_retry(now, batch),
                 }
             }
@@ -280,9 +280,7 @@ impl Queue {
                 if code == ErrorCode::InvalidRecord {
                     message.push_str("; if the topic is compacted, each record needs a key, and a delay must be within delivery.delay.max.ms");
                 }
-                batch
-                    .completion
-                    .complete(Err(ClientError::Broker { code, message }));
+                batch.finish(Err(ClientError::Broker { code, message }));
             }
         }
         Ok(())
@@ -340,11 +338,11 @@ impl Queue {
                 return;
             };
             if is_corruption && exceeds_corruption_limit(&mut batch) {
-                self.fail_batch(&batch, self.corruption_error());
+                self.fail_batch(self.corruption_error(), batch);
             } else if error.is_retriable() {
                 self.waiting.push_front(batch);
             } else {
-                self.fail_batch(&batch, error.clone());
+                self.fail_batch(error.clone(), batch);
             }
         }
     }
@@ -356,7 +354,7 @@ impl Queue {
             .pop_front()
             .or_else(|| self.waiting.pop_front())
         {
-            self.fail_batch(&batch, error.clone());
+            self.fail_batch(error.clone(), batch);
         }
     }
 
@@ -385,10 +383,10 @@ impl Queue {
             batch.completion.complete(Err(error.clone()));
         }
         while let Some(batch) = self.rejected.pop_front_if(|batch| batch.deadline <= now) {
-            self.fail_batch(&batch, self.expiry_error(&batch, &error));
+            self.fail_batch(self.expiry_error(&batch, &error), batch);
         }
         while let Some(batch) = self.waiting.pop_front_if(|batch| batch.deadline <= now) {
-            self.fail_batch(&batch, self.expiry_error(&batch, &error));
+            self.fail_batch(self.expiry_error(&batch, &error), batch);
         }
     }
 
@@ -411,9 +409,9 @@ impl Queue {
         }
     }
 
-    fn fail_batch(&mut self, batch: &Batch, error: ClientError) {
+    fn fail_batch(&mut self, error: ClientError, batch: Batch) {
         self.gap |= batch.stamp.is_some();
-        batch.completion.complete(Err(error));
+        batch.finish(Err(error));
     }
 
     /// Returns the next time at which [`Queue::expire`] has work to do.
