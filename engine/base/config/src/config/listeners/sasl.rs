@@ -60,17 +60,21 @@ impl JaasFile {
         file
     }
 
-    /// Reports a file that does not exist. As in Kafka, that is an error unless every SASL listener
-    /// has its users elsewhere. Bitnami's image would have written the file.
+    /// Reports a file that does not exist, which Bitnami's image would have written. That is an error
+    /// only if a listener that offers PLAIN has no users elsewhere.
     pub(super) fn check_absence(&self, listeners: &[KafkaListener], report: &mut Report) {
         let Some((configured, reason)) = &self.absent else {
             return;
         };
-        let mut secured = listeners
-            .iter()
-            .filter(|it| it.protocol.requires_sasl())
-            .peekable();
-        if secured.peek().is_some() && secured.all(|it| !it.plain_users.is_empty()) {
+        let needs_file = |it: &KafkaListener| {
+            let offers_plain = |all: &Vec<Mechanism>| all.contains(&Mechanism::Plain);
+            // Without users, the adaptive port would serve every client.
+            let is_open = it.protocol == ListenerProtocol::Adaptive;
+            let is_unusable =
+                it.protocol.requires_sasl() && it.mechanisms.as_ref().is_none_or(offers_plain);
+            it.plain_users.is_empty() && (is_open || is_unusable)
+        };
+        if !listeners.iter().any(needs_file) {
             report.add_warning(format!(
                 "the JAAS file {} does not exist, so only the users in the other settings can log in",
                 configured.text

@@ -178,6 +178,13 @@ fn a_jaas_file_has_a_section_for_a_listener_or_for_all() {
     let of_both = format!("{of_a}\nsasl.jaas.config={PLAIN} user_b=y;");
     let listeners = describe_listeners(&build_config(&of_both, &options).config);
     assert_eq!(listeners[..2], ["A SaslSsl 0.0.0.0:1 - a=x", expected[1]]);
+    // Only PLAIN needs the file, and the adaptive port would be open without it.
+    let scram = format!("{file}\nsasl.enabled.mechanisms=SCRAM-SHA-512");
+    for file in [&scram, &file.replace("SASL_SSL", "PLAINTEXT")] {
+        let warnings = build_config(file, &options).warnings.concat();
+        assert!(warnings.contains("does not exist"), "{file}");
+    }
+    assert!(rejection("", &options).contains("cannot read"));
 }
 
 #[test]
