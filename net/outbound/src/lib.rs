@@ -6,7 +6,8 @@
 //!
 //! **Invariant:** a request is bounded in time, redirects and response size.
 //! **Invariant:** a redirect never leads from HTTPS to HTTP.
-//! **Invariant:** a server that has sent Retry-After gets no request from that client before then.
+//! **Invariant:** a server that has sent Retry-After in seconds gets no request from that client
+//! before then.
 //! **Invariant:** errors contain no credentials.
 
 mod proxy;

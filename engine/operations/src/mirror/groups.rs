@@ -122,6 +122,12 @@ impl GroupRound {
             if let Some(reason) = &it.failure {
                 let message = format!("group `{}` is not copied: {reason}", name());
                 offsets.record(Subject::Groups, Outcome::Missing, message);
+            } else if it.uncopied > 0 {
+                let message = format!(
+                    "group `{}` has offsets that the source does not return, or whose partition has no leader here",
+                    name()
+                );
+                offsets.record(Subject::Groups, Outcome::Missing, message);
             } else if let Some(message) = outdated_message(it) {
                 offsets.count(Subject::Groups, Outcome::Skipped, 1);
                 offsets.record(Subject::Groups, Outcome::Warning, message);
@@ -263,8 +269,9 @@ impl<'a> SourceGroup<'a> {
         let Some(topic) = topic else { return };
         let mut offsets = Vec::new();
         for it in entries {
+            self.report.pending += usize::from(it.is_pending || it.error_code != 0);
             match (u32::try_from(it.partition), u64::try_from(it.offset)) {
-                _ if it.error_code != 0 => self.report.pending += 1,
+                _ if it.error_code != 0 => self.report.uncopied += 1,
                 (Ok(index), Ok(offset)) => {
                     offsets.push((index, offset, it.metadata.unwrap_or_default()))
                 }
@@ -320,6 +327,7 @@ impl<'a> SourceGroup<'a> {
                 // A failover may have sealed the topic since the source's offsets were read.
                 let end = position.map(|it| it.copied);
                 self.report.pending += usize::from(end.is_none());
+                self.report.uncopied += usize::from(end.is_none());
                 self.report.behind += usize::from(end.is_some_and(|end| end < *offset));
                 end.map(|end| *offset = end.min(*offset)).is_some()
             });

@@ -8,6 +8,7 @@ use millrace_kafka::{
     DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
     ListGroupsRequest, ListedGroup, OffsetFetchRequest, OffsetFetchRequestGroup,
 };
+use millrace_model::ErrorCode;
 use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
@@ -34,10 +35,39 @@ pub(super) struct FetchedOffset {
     pub(super) error_code: i16,
     pub(super) offset: i64,
     pub(super) metadata: Option<String>,
+    /// Whether an open transaction may replace the offset.
+    pub(super) is_pending: bool,
 }
 
+type FetchedTopic = (String, Vec<FetchedOffset>);
+
 /// A group's offsets by topic, or why they are unknown.
-pub(super) type FetchedGroup = Result<Vec<(String, Vec<FetchedOffset>)>, Rejection>;
+pub(super) type FetchedGroup = Result<Vec<FetchedTopic>, Rejection>;
+
+/// What a fetch returns for a partition with an offset in an open transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stability {
+    /// An error.
+    Stable,
+    /// The last committed offset.
+    Last,
+}
+
+/// Replaces the errors of pending offsets with the entries of `last`, which omits a partition
+/// without a committed offset.
+fn fill_pending(topics: &mut [FetchedTopic], last: Vec<FetchedTopic>) {
+    let mut last = BTreeMap::from_iter(last);
+    for (topic, offsets) in topics {
+        let last = last.remove(topic).unwrap_or_default();
+        let mut last = BTreeMap::from_iter(last.into_iter().map(|it| (it.partition, it)));
+        for it in offsets.iter_mut().filter(|it| it.is_pending) {
+            (it.error_code, it.offset, it.metadata) = match last.remove(&it.partition) {
+                Some(last) => (last.error_code, last.offset, last.metadata),
+                None => (0, -1, None),
+            };
+        }
+    }
+}
 
 /// Lists the selected groups. Adds to `problems` if a broker does not list its groups.
 pub(super) async fn list(
@@ -111,10 +141,35 @@ impl Coordinator {
         self.groups.iter().map(take).collect()
     }
 
+    /// Reads the stable offsets, and the last committed ones where a transaction is open. A busy
+    /// transactional group nearly always has one, and would otherwise never be copied.
     async fn committed_offsets(
         &self,
         shard: &Shard,
         client: &mut SourceClient,
+    ) -> Result<BTreeMap<String, FetchedGroup>, Rejection> {
+        let names = self.names(|it| !is_share_group(it));
+        let mut groups = self.fetch(shard, client, names, Stability::Stable).await?;
+        let has_pending = |group: &FetchedGroup| {
+            let mut topics = group.iter().flatten();
+            topics.any(|(_, offsets)| offsets.iter().any(|it| it.is_pending))
+        };
+        let unstable = groups.iter().filter(|(_, group)| has_pending(group));
+        let names = unstable.map(|(name, _)| name.clone()).collect();
+        for (name, last) in self.fetch(shard, client, names, Stability::Last).await? {
+            if let (Some(Ok(topics)), Ok(last)) = (groups.get_mut(&name), last) {
+                fill_pending(topics, last);
+            }
+        }
+        Ok(groups)
+    }
+
+    async fn fetch(
+        &self,
+        shard: &Shard,
+        client: &mut SourceClient,
+        names: Vec<String>,
+        stability: Stability,
     ) -> Result<BTreeMap<String, FetchedGroup>, Rejection> {
         // The versions with one group and with several have equal fields in different types.
         macro_rules! offsets_of {
@@ -126,13 +181,14 @@ impl Coordinator {
                             error_code: it.error_code,
                             offset: it.committed_offset,
                             metadata: it.metadata,
+                            is_pending: it.error_code == ErrorCode::UnstableOffsetCommit as i16,
                         });
                         (topic.name, Vec::from_iter(offsets))
                     }))
                 })
             };
         }
-        let names = self.names(|it| !is_share_group(it));
+        let require_stable = stability == Stability::Stable;
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
@@ -142,7 +198,7 @@ impl Coordinator {
             let request = |name: &String| OffsetFetchRequest {
                 group_id: name.clone(),
                 topics: None,
-                require_stable: version >= Some(STABLE_OFFSETS_VERSION),
+                require_stable: require_stable && version >= Some(STABLE_OFFSETS_VERSION),
                 ..OffsetFetchRequest::default()
             };
             let requests = names.iter().map(request).collect();
@@ -157,7 +213,7 @@ impl Coordinator {
         };
         let request = |names: &[String]| OffsetFetchRequest {
             groups: names.iter().map(group).collect(),
-            require_stable: true,
+            require_stable,
             ..OffsetFetchRequest::default()
         };
         let requests = names.chunks(GROUPS_PER_REQUEST).map(request).collect();
@@ -189,6 +245,7 @@ impl Coordinator {
                     error_code: it.error_code,
                     offset: it.start_offset,
                     metadata: None,
+                    is_pending: false,
                 });
                 (topic.topic_name, Vec::from_iter(offsets))
             });

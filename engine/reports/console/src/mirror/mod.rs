@@ -233,6 +233,9 @@ pub struct GroupCopy {
     pub stopped: usize,
     /// How many of them wait for a transaction at the source, or for a leader in this cluster.
     pub pending: usize,
+    /// How many of the pending offsets were not copied. The others have their last committed value.
+    #[serde(default)]
+    pub uncopied: usize,
     /// How many of them were not replaced, because the group has made progress in this cluster.
     pub kept: usize,
     /// How many of those are missing here or below the source's.

@@ -141,6 +141,8 @@ fn summary(status: &MirrorStatus) -> String {
         }
         None => "the lag is unknown".to_owned(),
         Some(0) if !is_complete => "not everything that is selected is copied".to_owned(),
+        // The source's groups may have moved on.
+        Some(0) if status.topics.iter().any(|it| it.state == "paused") => "paused".to_owned(),
         Some(0) => "caught up".to_owned(),
         Some(lag) => {
             let percent = (100.0 * copied as f64 / (copied as f64 + lag as f64)).floor();

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use millrace_kafka::{
     Call as _, EndTxnRequest, FetchRequest, InitProducerIdRequest, PartitionData, ProduceRequest,
-    Request, Response,
+    Request, Response, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
 };
 use millrace_model::{
     BatchBuilder, BatchSpec, BrokerId, ErrorCode, ProducerEpoch, ProducerId, ProducerStamp,
@@ -27,6 +28,7 @@ const CREATE_TOPICS: i16 = 5;
 const ALTER_CONFIGS: i16 = 1;
 const INIT_PRODUCER_ID: i16 = 4;
 const PRODUCE: i16 = 12;
+const TXN_OFFSET_COMMIT: i16 = 5;
 const END_TXN: i16 = 5;
 
 /// An open transaction.
@@ -112,6 +114,34 @@ impl Script {
         };
         self.write(values, stamp, Some(id));
         Transaction { id, stamp }
+    }
+
+    /// Adds an offset of `group` to a transaction.
+    pub fn commit_in(
+        &self,
+        Transaction { id, stamp }: Transaction,
+        group: &'static str,
+        offset: i64,
+    ) {
+        let request = TxnOffsetCommitRequest {
+            transactional_id: id.to_owned(),
+            group_id: group.to_owned(),
+            producer_id: stamp.id.0,
+            producer_epoch: stamp.epoch.0,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: TOPIC.to_owned(),
+                partitions: vec![TxnOffsetCommitRequestPartition {
+                    committed_offset: offset,
+                    ..TxnOffsetCommitRequestPartition::default()
+                }],
+            }],
+            ..TxnOffsetCommitRequest::default()
+        };
+        self.retry("the coordinator responds", async move |client| {
+            let mut coordinator = Coordinator::new(client, CoordinatorType::Group, group);
+            let (_, code) = coordinator.call(TXN_OFFSET_COMMIT, request.clone()).await;
+            (code == ErrorCode::None).then_some(())
+        });
     }
 
     /// Commits or aborts a transaction. Its marker is written shortly afterwards.

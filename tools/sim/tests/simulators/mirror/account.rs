@@ -5,6 +5,7 @@ use millrace_kafka::{
     DescribeConfigsRequest, DescribeConfigsResource, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource, IncrementalAlterableConfig,
 };
+use millrace_model::TransactionResult;
 
 use super::commands::{create_topic, create_with_access, deny};
 use super::scenarios::caught_up_pair;
@@ -67,6 +68,23 @@ fn a_selected_topic_that_is_not_copied_is_missing() {
     assert_eq!((topics.copied, topics.missing), (1, 3));
     let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(10) });
     assert!(promotion.waiting.unwrap().contains("is not copied"));
+}
+
+#[test]
+fn a_group_in_an_open_transaction_gets_its_last_committed_offset() {
+    let pair = Pair::start(49, &[], "");
+    let Pair { source, target } = &pair;
+    source.produce(0..10);
+    commit(source, 4);
+    let transaction = source.begin("processor", 10..11);
+    source.commit_in(transaction, GROUP, 6);
+    pair.create(&[]);
+    let has_offset = |offset| committed(target).is_some_and(|it| it.0 == offset);
+    target.until("the committed offset is copied", || has_offset(4));
+    let copies: Vec<GroupCopy> = pair.send(MirrorAction::SyncGroups(vec![GROUP.into()]));
+    assert_eq!((copies[0].pending, copies[0].uncopied), (1, 0));
+    source.end(transaction, TransactionResult::Commit);
+    target.until("the transaction's offset is copied", || has_offset(6));
 }
 
 #[test]
