@@ -323,7 +323,7 @@ fn command() -> Command {
         .value_parser(clap::value_parser!(PathBuf))
         .global(true);
     Command::new("millrace")
-        .version(crate::VERSION)
+        .version(crate::version::VERSION)
         .about("A streaming broker: durable, ordered, one shard per core")
         .after_help(EXIT_CODES)
         .arg(file)
@@ -498,7 +498,7 @@ mod tests {
             std::iter::once("millrace")
                 .chain(arguments.iter().copied())
                 .map(Into::into),
-            crate::VERSION,
+            crate::version::VERSION,
         )
     }
 

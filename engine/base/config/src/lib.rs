@@ -16,9 +16,9 @@ pub mod logging;
 pub mod placement;
 pub mod signals;
 pub mod tune;
+mod version;
 
-/// The version that the broker reports. It equals that of `millrace-engine`, which its tests check.
-pub const VERSION: &str = "0.2.0";
+pub use version::VERSION;
 
 /// See `millrace_log`.
 const LOG_TARGET: &str = "millrace_engine";

@@ -216,7 +216,7 @@ impl Crash {
             true => " (stack overflow)",
             false => "",
         };
-        let (version, address) = (crate::VERSION, self.fault_address.load(SeqCst));
+        let (version, address) = (crate::version::VERSION, self.fault_address.load(SeqCst));
         format.log(format_args!(
             "millrace {version} received fatal signal {signal}{cause} on thread {name}, fault address {address:#x}"
         ));
