@@ -43,7 +43,6 @@ pub(in crate::cli) enum QuotaCommand {
 }
 
 #[derive(Debug, Args)]
-#[group(required = true, multiple = true)]
 pub(in crate::cli) struct EntityOptions {
     /// A user. Clients without a login are the user ANONYMOUS.
     #[arg(long, value_name = "NAME")]
@@ -66,7 +65,7 @@ pub(in crate::cli) struct EntityOptions {
 }
 
 impl EntityOptions {
-    fn entity(self) -> Entity {
+    fn entity(self) -> Result<Entity, Failure> {
         // A quota for `User:alice`, as ACLs spell it, would apply to nobody.
         let user = self.user.as_deref();
         let user = user.map(|it| it.strip_prefix("User:").unwrap_or(it).to_owned());
@@ -80,9 +79,13 @@ impl EntityOptions {
         ];
         let given = TYPES.into_iter().zip(parts);
         let given = given.filter(|(_, (name, is_default))| name.is_some() || *is_default);
-        given
-            .map(|(kind, (name, _))| (kind.to_owned(), name))
-            .collect()
+        let entity = Entity::from_iter(given.map(|(kind, (name, _))| (kind.to_owned(), name)));
+        if entity.is_empty() {
+            return Err(Failure::usage(
+                "say whose quota it is, with --user, --client-id, --ip or their --default- forms",
+            ));
+        }
+        Ok(entity)
     }
 }
 
@@ -104,12 +107,12 @@ pub(in crate::cli) async fn run(
             let change = |(quota, value): (Quota, f64)| (quota.name().to_owned(), Some(value));
             (
                 "set",
-                entity.entity(),
+                entity.entity()?,
                 quotas.into_iter().map(change).collect(),
             )
         }
         QuotaCommand::Remove { entity, quotas } => {
-            let entity = entity.entity();
+            let entity = entity.entity()?;
             let existing = list().await?.into_iter().filter(|it| it.entity == entity);
             let mut names: Vec<_> = existing.flat_map(|it| it.quotas.into_keys()).collect();
             names.retain(|name| quotas.is_empty() || quotas.iter().any(|it| it.name() == name));
