@@ -1,6 +1,8 @@
 //! QUIC transport parameters.
 
-use quinn::{IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt, congestion};
+use quinn::{
+    AckFrequencyConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt, congestion,
+};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +61,11 @@ const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Three per [`PEER_IDLE_TIMEOUT`], so that one or two lost packets are harmless.
 const PEER_KEEP_ALIVE: Duration = Duration::from_millis(300);
 
+/// The packets that the other side may receive without acknowledging them at once, instead of one.
+/// An acknowledgement is usually a packet of its own, which wakes the shard. A larger number would
+/// delay a sender whose congestion window has shrunk below it.
+const UNACKNOWLEDGED_PACKETS: u32 = 3;
+
 impl TransportLimits {
     /// The send window of a connection that another broker has opened. Streams share it regardless
     /// of their priority, so it must exceed what the catch-up stream can occupy.
@@ -114,8 +121,11 @@ impl TransportLimits {
         mtu.upper_bound(millrace_wire::MAX_DATAGRAM_LEN);
         let mut congestion = congestion::CubicConfig::default();
         congestion.initial_window(millrace_wire::INITIAL_CONGESTION_WINDOW);
+        let mut acks = AckFrequencyConfig::default();
+        acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS));
         let mut transport = TransportConfig::default();
         transport
+            .ack_frequency_config(Some(acks))
             .stream_receive_window(VarInt::from_u32(self.stream_window))
             .receive_window(VarInt::from_u32(self.connection_window))
             .send_window(u64::from(self.send_window))
