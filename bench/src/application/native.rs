@@ -6,12 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::BytesMut;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use millrace_client::{
-    Client, ClientError, CommitMode, CommitOffset, CommittedOffset, Delivery, ErrorCode,
-    GroupConsumer, GroupOptions, GroupPartition, Offset, PartitionId, ProducerOptions,
-    ProducerRecord, RebalanceListener, TransactionalOptions, TransactionalProducer,
+    BorrowedRecord, Client, ClientError, CommitMode, CommitOffset, CommittedOffset, Delivery,
+    ErrorCode, GroupConsumer, GroupOptions, GroupPartition, Offset, PartitionId, ProducerOptions,
+    RebalanceListener, TransactionalOptions, TransactionalProducer,
 };
 
 use super::Plan;
@@ -24,14 +23,11 @@ use crate::endpoint::Quic;
 /// How long a member may stop polling. It must outlast the build-up of a backlog.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
-/// The time without records after which a member reports its positions.
+/// The least time without records after which a member reports its positions.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A member checks for a pause after this many batches, as a Kafka member does after each fetch.
 const BATCHES_PER_TURN: usize = 16;
-
-/// Keys and values are cut from allocations of this size.
-const ARENA_LEN: usize = 4 << 10;
 
 pub(super) struct Producer {
     client: Client,
@@ -50,7 +46,6 @@ struct Pacer {
     index: usize,
     slack: Duration,
     timer: Timer,
-    arena: BytesMut,
 }
 
 /// The records that await their results, which may arrive in any order.
@@ -98,7 +93,6 @@ impl Producer {
             index,
             slack: plan.slack(index),
             timer: Timer::new()?,
-            arena: BytesMut::new(),
         };
         Ok(Self {
             client,
@@ -135,7 +129,9 @@ impl Producer {
         match &mut self.writer {
             Writer::Plain(producer) => {
                 while let Some((record, group)) = pacer.next(source, Duration::MAX).await? {
-                    deliveries.track(producer.send(record), group).await?;
+                    deliveries
+                        .track(producer.send_borrowed(record), group)
+                        .await?;
                 }
                 producer.flush().await;
             }
@@ -148,7 +144,7 @@ impl Producer {
                     );
                     while let Some((record, group)) = pacer.next(source, end).await? {
                         deliveries
-                            .track(transaction.send(topic, record), group)
+                            .track(transaction.send(topic, record.into()), group)
                             .await?;
                     }
                     transaction.commit().await.map_err(ClientError::from)?;
@@ -162,33 +158,28 @@ impl Producer {
 
 impl Pacer {
     /// Waits for the next record that is due before `end`.
-    async fn next(
+    async fn next<'a>(
         &mut self,
-        source: &mut Source,
+        source: &'a mut Source,
         end: Duration,
-    ) -> std::io::Result<Option<(ProducerRecord, ScheduledGroup)>> {
+    ) -> std::io::Result<Option<(BorrowedRecord<'a>, ScheduledGroup)>> {
         let slack = self.slack;
         loop {
             let now = self.ledger.now();
             let Some(due) = source.due(now).filter(|_| now < end) else {
                 return Ok(None);
             };
-            if let Some(mut record) = source.take(now) {
-                record.send_delay = record.send_delay.saturating_sub(slack);
-                let len = record.key.map_or(0, <[u8]>::len) + record.value.len();
-                if !self.arena.try_reclaim(len) {
-                    self.arena = BytesMut::with_capacity(len.max(ARENA_LEN));
-                }
-                let mut copy = |bytes: &[u8]| {
-                    self.arena.extend_from_slice(bytes);
-                    self.arena.split().freeze()
-                };
-                let owned = ProducerRecord {
-                    key: record.key.map(&mut copy),
-                    partition: Some(PartitionId(record.partition as u32)),
-                    ..ProducerRecord::new(copy(record.value))
-                };
-                return Ok(Some((owned, ScheduledGroup::of(&record))));
+            if due <= now {
+                return Ok(source.take(now).map(|mut record| {
+                    record.send_delay = record.send_delay.saturating_sub(slack);
+                    let borrowed = BorrowedRecord {
+                        partition: Some(PartitionId(record.partition as u32)),
+                        key: record.key,
+                        value: Some(record.value),
+                        ..BorrowedRecord::default()
+                    };
+                    (borrowed, ScheduledGroup::of(&record))
+                }));
             }
             // Slack beyond the end of the schedule would lower the reported rate.
             let wake = (due + slack).min(source.end().max(due)).min(end);
@@ -302,21 +293,37 @@ async fn poll(
     member: &Member,
     consumer: &mut GroupConsumer,
 ) -> Result<std::convert::Infallible, ClientError> {
+    // One timer serves all calls, because a timeout for each costs as much as a small batch.
+    let (mut timer, mut has_records) = (pin!(tokio::time::sleep(IDLE_INTERVAL)), false);
     let mut idle = IDLE_INTERVAL;
     for turn in (0..BATCHES_PER_TURN).cycle() {
         if turn == 0 {
             let ledger = &member.ledger;
             ledger.wait_until(|state| state != State::Paused).await;
         }
-        match tokio::time::timeout(idle, consumer.next_batch(usize::MAX)).await {
-            Ok(batch) => {
-                count(member, &batch?);
-                idle = IDLE_INTERVAL;
+        let idleness = async {
+            loop {
+                timer.as_mut().await;
+                if !std::mem::take(&mut has_records) {
+                    return;
+                }
+                timer.as_mut().reset(tokio::time::Instant::now() + idle);
             }
-            Err(_) => {
+        };
+        tokio::select! {
+            biased;
+            batch = consumer.next_batch(usize::MAX) => {
+                count(member, &batch?);
+                if std::mem::replace(&mut idle, IDLE_INTERVAL) > IDLE_INTERVAL {
+                    timer.as_mut().reset(tokio::time::Instant::now() + idle);
+                }
+                has_records = true;
+            }
+            () = idleness => {
                 report_positions(member, consumer);
                 // A cancelled call restarts its commit, which a fixed timeout might never let finish.
                 idle *= 2;
+                timer.as_mut().reset(tokio::time::Instant::now() + idle);
             }
         }
     }

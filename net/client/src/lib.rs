@@ -110,8 +110,8 @@ pub use link::bare_connection;
 pub use options::{ConnectOptions, RuntimeKind, Trust};
 pub use own_broker::process_of as own_broker_process;
 pub use producer::{
-    Delivery, MultiTopicProducer, Partitioner, Producer, ProducerOptions, ProducerRecord,
-    RecordMetadata, Troubles, murmur2,
+    BorrowedRecord, Delivery, MultiTopicProducer, Partitioner, Producer, ProducerOptions,
+    ProducerRecord, RecordMetadata, Troubles, murmur2,
 };
 pub use queue::{Acknowledgement, QueueConsumer, QueueOptions, QueueRecord};
 pub use statistics::{ConnectionStatistics, ConsumeCounts, ProduceCounts, Statistics};

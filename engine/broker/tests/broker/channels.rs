@@ -57,6 +57,44 @@ async fn a_topic_of_a_shared_producer_fails_alone() {
     assert_eq!(consume_all(&client, "kept").await.len(), 200);
 }
 
+#[tokio::test]
+async fn a_borrowed_record_is_stored_and_partitioned_like_an_owned_one() {
+    let rig = Rig::start();
+    let client = rig.client().await;
+    client.create_topic("t", Some(8), &[]).await.unwrap();
+    let by_length = client
+        .with_partitioner(|_, record, _| Some(PartitionId(record.value.as_ref()?.len() as u32)));
+    for client in [&client, &by_length] {
+        let producer = client.producer(ProducerOptions::new("t")).await.unwrap();
+        let owned = ProducerRecord::new("value")
+            .with_key("key")
+            .with_header("a", "b");
+        let borrowed = millrace_client::BorrowedRecord {
+            key: Some(b"key"),
+            value: Some(b"value"),
+            headers: &owned.headers,
+            ..Default::default()
+        };
+        assert_eq!(ProducerRecord::from(borrowed), owned);
+        let first = producer
+            .send_borrowed(borrowed)
+            .await
+            .unwrap()
+            .await
+            .unwrap();
+        let second = producer.deliver(owned).await.unwrap();
+        assert_eq!(first.partition, second.partition);
+    }
+    let records = consume_all(&client, "t").await;
+    assert_eq!(records.len(), 4);
+    assert!(records.iter().any(|it| it.partition == PartitionId(5)));
+    for record in records {
+        assert_eq!(record.key.unwrap(), "key");
+        assert_eq!(record.value.unwrap(), "value");
+        assert_eq!(record.headers.len(), 1);
+    }
+}
+
 /// Each partition has several times its credit, and the consumer's buffer is smaller than a batch.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn credit_is_renewed_in_both_directions() {

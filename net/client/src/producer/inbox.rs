@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use super::builders::{Builder, Builders};
 use super::record::{BatchResult, Completion};
 use super::writer::TransactionState;
-use super::{Delivery, ProducerRecord};
+use super::{BorrowedRecord, Delivery};
 use crate::channels::Route;
 use crate::{ClientError, ErrorCode};
 
@@ -106,7 +106,7 @@ impl Inbox {
         &mut self,
         now: Instant,
         partition: PartitionId,
-        record: &ProducerRecord,
+        record: &BorrowedRecord<'_>,
         timestamp: Timestamp,
         permit: SemaphorePermit<'_>,
         builders: &Builders,
@@ -252,7 +252,7 @@ impl Inbox {
 
 fn append(
     builder: &mut BatchBuilder,
-    record: &ProducerRecord,
+    record: &BorrowedRecord<'_>,
     timestamp: Timestamp,
     max_message_bytes: usize,
 ) -> Result<(), ClientError> {
@@ -267,12 +267,7 @@ fn append(
     });
     let fresh = builder.is_empty();
     builder
-        .append(
-            record.key.as_deref(),
-            record.value.as_deref(),
-            headers,
-            timestamp,
-        )
+        .append(record.key, record.value, headers, timestamp)
         .map_err(|error| ClientError::rejected(ErrorCode::MessageTooLarge, error.to_string()))?;
     if fresh && builder.len() > max_message_bytes {
         let len = builder.len();

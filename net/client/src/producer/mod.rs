@@ -32,7 +32,7 @@ pub use self::options::ProducerOptions;
 pub(crate) use self::outstanding::Outstanding;
 pub(crate) use self::partitioner::CustomPartitioner;
 pub use self::partitioner::Partitioner;
-pub use self::record::{Delivery, ProducerRecord, RecordMetadata};
+pub use self::record::{BorrowedRecord, Delivery, ProducerRecord, RecordMetadata};
 pub use self::retried_errors::Troubles;
 use self::sender::Sender;
 use self::topic_writer::TopicWriter;
@@ -78,6 +78,15 @@ impl Producer {
     /// that request can fail too.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, ClientError> {
         self.writer.send(record).await
+    }
+
+    /// Like [`Producer::send`], but copies the record straight from the caller's buffers into its
+    /// batch, which saves allocations. The buffers can be reused when the call returns.
+    ///
+    /// # Errors
+    /// Same as [`Producer::send`].
+    pub async fn send_borrowed(&self, record: BorrowedRecord<'_>) -> Result<Delivery, ClientError> {
+        self.writer.send_borrowed(record).await
     }
 
     /// Calls [`Producer::send`] and waits until the record is stored. Sequential calls cost one

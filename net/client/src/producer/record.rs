@@ -109,17 +109,58 @@ impl ProducerRecord {
         self.with_header(header, time.as_nanos().div_ceil(1_000_000).to_string())
     }
 
+    pub(super) fn borrowed(&self) -> BorrowedRecord<'_> {
+        BorrowedRecord {
+            partition: self.partition,
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            headers: &self.headers,
+            timestamp: self.timestamp,
+        }
+    }
+}
+
+/// A [`ProducerRecord`] whose contents stay in the application's buffers, for
+/// [`Producer::send_borrowed`](super::Producer::send_borrowed).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct BorrowedRecord<'a> {
+    /// The partition; `None` lets the partitioner choose.
+    pub partition: Option<PartitionId>,
+    /// The key, or `None` for null.
+    pub key: Option<&'a [u8]>,
+    /// The value, or `None` for null.
+    pub value: Option<&'a [u8]>,
+    /// The headers, in order.
+    pub headers: &'a [RecordHeader],
+    /// The create time; `None` uses the time of the call.
+    pub timestamp: Option<Timestamp>,
+}
+
+impl From<BorrowedRecord<'_>> for ProducerRecord {
+    fn from(record: BorrowedRecord<'_>) -> Self {
+        Self {
+            partition: record.partition,
+            key: record.key.map(Bytes::copy_from_slice),
+            value: record.value.map(Bytes::copy_from_slice),
+            headers: record.headers.to_vec(),
+            timestamp: record.timestamp,
+        }
+    }
+}
+
+impl BorrowedRecord<'_> {
     pub(super) fn is_delayed(&self) -> bool {
         self.headers.iter().any(is_delay)
     }
 
     /// Returns an upper bound on the record's encoded size.
     pub(super) fn len_bound(&self) -> usize {
-        let bytes = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let header =
-            |header: &RecordHeader| HEADER_OVERHEAD + header.key.len() + bytes(&header.value);
+        let bytes = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let header = |header: &RecordHeader| {
+            HEADER_OVERHEAD + header.key.len() + bytes(header.value.as_deref())
+        };
         let headers = self.headers.iter().map(header).sum::<usize>();
-        RECORD_OVERHEAD + bytes(&self.key) + bytes(&self.value) + headers
+        RECORD_OVERHEAD + bytes(self.key) + bytes(self.value) + headers
     }
 }
 

@@ -14,7 +14,7 @@ use super::queue::QueueOptions;
 use super::rounds::partition_linger;
 use super::sender::Sender;
 use super::slots::PartitionSlots;
-use super::{Delivery, EXIT_TIMEOUT, Partitioner, ProducerRecord};
+use super::{BorrowedRecord, Delivery, EXIT_TIMEOUT, Partitioner, ProducerRecord};
 use crate::ClientError;
 use crate::runtime::block_until;
 use crate::topic_watch::TopicWatch;
@@ -50,6 +50,28 @@ impl TopicWriter {
     }
 
     pub(super) async fn send(&self, record: ProducerRecord) -> Result<Delivery, ClientError> {
+        let custom = self.sender.client.partitioner.as_ref();
+        let chosen = || custom?.choose(&self.topic.name, &record, self.watch.partitions());
+        let partition = record.partition.or_else(chosen);
+        self.append(BorrowedRecord {
+            partition,
+            ..record.borrowed()
+        })
+        .await
+    }
+
+    pub(super) async fn send_borrowed(
+        &self,
+        record: BorrowedRecord<'_>,
+    ) -> Result<Delivery, ClientError> {
+        // A custom partitioner takes an owned record.
+        if record.partition.is_none() && self.sender.client.partitioner.is_some() {
+            return Box::pin(self.send(record.into())).await;
+        }
+        self.append(record).await
+    }
+
+    async fn append(&self, record: BorrowedRecord<'_>) -> Result<Delivery, ClientError> {
         let client = &self.sender.client;
         let partitions = self.watch.partitions();
         let partition = self.partition(&record, partitions);
@@ -82,14 +104,12 @@ impl TopicWriter {
         Ok(outcome.delivery)
     }
 
-    fn partition(&self, record: &ProducerRecord, partitions: u32) -> PartitionId {
-        let custom = self.sender.client.partitioner.as_ref();
-        let chosen = || custom?.choose(&self.topic.name, record, partitions);
-        let built_in = || match (&record.key, self.sender.options.partitioner) {
+    fn partition(&self, record: &BorrowedRecord<'_>, partitions: u32) -> PartitionId {
+        let built_in = || match (record.key, self.sender.options.partitioner) {
             (Some(key), Partitioner::KeyHash) => PartitionId(partition_of_key(key, partitions)),
             _ => PartitionId(self.sticky.current(partitions)),
         };
-        record.partition.or_else(chosen).unwrap_or_else(built_in)
+        record.partition.unwrap_or_else(built_in)
     }
 
     /// Checks that a partition has been added since the last refresh.
