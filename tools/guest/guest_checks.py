@@ -24,12 +24,14 @@ def host(machine: Machine, shell: Shell, flags: str) -> str:
     hardware = machine.hardware
     user, release, sector = shell.run("id -u; uname -r; cat /sys/block/vda/queue/logical_block_size").split()
     check(user != "0" and release.startswith(f"{hardware.kernel}.") and int(sector) == hardware.sector, "the guest is not as configured")
-    shell.run(f"millrace check --data-dir /data/checked --cores 2 {flags}")
+    shell.run(f"millrace check --data-dir /data/checked --cores 2 --quic 127.0.0.1:0 --kafka none --http none {flags}")
     is_portable = "--io portable" in flags or machine.architecture == ARM64 and "--io uring" not in flags
     has_rings = "io_uring" in shell.run("ls -l /proc/$broker/fd")
     check(has_rings != is_portable, "the broker has chosen the wrong runtime")
     allowed = "grep -s '^Name\\|^Cpus_allowed_list' /proc/$broker/task/*/status | cut -f 2 | xargs -n 2"
-    cpus = sorted(re.findall(r"^shard-\d+ (\S+)$", shell.run(allowed), re.MULTILINE))
+    # A thread that a shard has started inherits its name and its CPU.
+    threads = set(re.findall(r"^(shard-\d+) (\S+)$", shell.run(allowed), re.MULTILINE))
+    cpus = sorted(cpu for _, cpu in threads)
     # With two nodes, CPU 1 is the second hardware thread of CPU 0.
     check(cpus == ["0", "1" if hardware.nodes == 1 else "2"], f"the shards do not have a physical core each: {cpus}")
     return f"Linux {release}, io = {'uring' if has_rings else 'portable'}, shards on CPUs {' and '.join(cpus)}"
