@@ -13,6 +13,8 @@ from guest_disk import Disk
 
 # Emulation is slow, so this limit only ends a boot that hangs.
 BOOT_SECONDS = 1800
+# A kernel patches its own code while it boots, and sometimes panics when QEMU runs a stale translation on another CPU.
+BOOT_ATTEMPTS = 3
 END_OF_COMMAND = "exit-code "
 
 
@@ -86,6 +88,21 @@ class Machine:
     @contextlib.contextmanager
     def boot(self) -> Iterator[Shell]:
         """Runs the machine, and cuts its power when the block ends."""
+        for attempt in range(BOOT_ATTEMPTS):
+            has_booted = False
+            try:
+                with self._run() as shell:
+                    shell.run("true")
+                    has_booted = True
+                    yield shell
+                return
+            except Failure:
+                if has_booted or attempt == BOOT_ATTEMPTS - 1:
+                    raise
+                print("the guest has stopped before any program started, and boots again", flush=True)
+
+    @contextlib.contextmanager
+    def _run(self) -> Iterator[Shell]:
         architecture = self.architecture
         command = [
             *f"qemu-system-{architecture.name} -accel tcg,thread=multi -nic none -nodefaults -display none -no-reboot".split(),
