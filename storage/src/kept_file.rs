@@ -2,7 +2,7 @@
 
 use millrace_model::{LogId, Offset};
 
-use crate::layout::log_id;
+use crate::layout::{START_FILE, log_id};
 
 /// The owner in the name of a misplaced file whose log is not known.
 const UNKNOWN_OWNER: &str = "unknown";
@@ -23,6 +23,8 @@ pub enum KeptContent {
     TornTail(Offset),
     /// The same, for a write that was complete, so that it may have been acknowledged.
     CorruptTail(Offset),
+    /// A `log-start` file of which no copy could be read.
+    UnreadableStart,
     /// A [misplaced file](crate::MisplacedFile).
     Misplaced {
         /// Its former name.
@@ -41,6 +43,7 @@ impl KeptFile {
         let content = match suffix {
             "torn" => KeptContent::TornTail(stem.parse().ok()?),
             "corrupt" => KeptContent::CorruptTail(stem.parse().ok()?),
+            "unreadable" => KeptContent::UnreadableStart,
             "misplaced" => {
                 let (name, owner) = stem.rsplit_once('@')?;
                 let (name, owner) = (name.to_owned(), log_id(owner));
@@ -59,6 +62,7 @@ impl KeptFile {
         match &self.content {
             KeptContent::TornTail(from) => format!("{from}.{serial}.torn"),
             KeptContent::CorruptTail(from) => format!("{from}.{serial}.corrupt"),
+            KeptContent::UnreadableStart => format!("{START_FILE}.{serial}.unreadable"),
             KeptContent::Misplaced { name, owner } => {
                 let owner = owner.map_or(UNKNOWN_OWNER.to_owned(), |it| it.to_string());
                 format!("{name}@{owner}.{serial}.misplaced")
@@ -81,6 +85,9 @@ impl KeptFile {
             KeptContent::CorruptTail(from) => format!(
                 "the last write of {log} from offset {from} on is corrupt and set aside, although it may have been acknowledged"
             ),
+            KeptContent::UnreadableStart => {
+                format!("the {START_FILE} file of {log} could not be read, and is set aside")
+            }
             KeptContent::Misplaced { name, owner } => format!(
                 "the misplaced file {name} in the folder of {log} belongs to {}, and is set aside",
                 owner.map_or("an unknown log".to_owned(), name_of)
@@ -99,6 +106,7 @@ mod tests {
         for name in [
             "12.0.torn",
             "0.3.corrupt",
+            "log-start.2.unreadable",
             "log-start@unknown.0.misplaced",
             &format!("00000000000000000042.log@{owner}.1.misplaced"),
         ] {
@@ -109,6 +117,7 @@ mod tests {
         }
         for name in [
             "12.torn",
+            "12.0.unreadable",
             "012.0.torn",
             "a@b.0.misplaced",
             "1-2-3.truncated",

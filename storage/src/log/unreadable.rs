@@ -3,10 +3,16 @@
 //! **Invariant:** an unreadable block is never skipped or taken for a torn write, because the error
 //! may be temporary.
 
+use millrace_model::LogId;
+
 use super::Log;
+use super::removal::{Disposal, Extent};
 use super::salvage::READ_LEN;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
+use crate::kept_file::KeptContent;
+use crate::layout::{START_FILE, log_dir};
 use crate::storage::Shared;
+use crate::{OpenError, Storage};
 
 /// The result of a read, with zeros in place of unreadable blocks.
 pub(crate) struct PartialRead<D: Disk> {
@@ -59,6 +65,32 @@ impl<D: Disk> Shared<D> {
             false => self.disk.copy(&bytes),
         };
         Ok(PartialRead { page, error })
+    }
+}
+
+impl OpenError {
+    /// Returns whether an I/O error hides the last copy in the `log-start` file.
+    #[must_use]
+    pub fn is_unreadable_start(&self) -> bool {
+        matches!(self, Self::Disk(it) if it.is_medium_error() && it.operation == "read" && it.path.ends_with(START_FILE))
+    }
+}
+
+impl<D: Disk> Storage<D> {
+    /// Durably renames a log's `log-start` file. The log then lacks it, so another replica must be
+    /// intact.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the call can be repeated.
+    pub async fn set_aside_unreadable_start(&self, id: LogId) -> Result<(), DiskError> {
+        let (shared, dir) = (&self.shared, log_dir(&self.shared.root, id));
+        let kept = shared
+            .unused_name(&dir, KeptContent::UnreadableStart)
+            .await?;
+        shared
+            .remove_bytes(&dir, START_FILE, Extent::File, Disposal::Keep(&kept.name()))
+            .await?;
+        Ok(())
     }
 }
 

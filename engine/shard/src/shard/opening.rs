@@ -389,6 +389,14 @@ async fn recover(
                     Err(error) => break Err(error),
                 }
             }
+            Err(error) if error.is_unreadable_start() && copies != ReplicaCount::Single => {
+                if !matches!(
+                    Box::pin(misplaced::set_aside_start(shard, &directory, id)).await,
+                    Ok(true)
+                ) {
+                    break Err(error);
+                }
+            }
             result => break result,
         }
     };

@@ -31,6 +31,21 @@ pub(super) async fn set_aside(
     Ok(true)
 }
 
+/// Does the same with a `log-start` file that cannot be read.
+pub(super) async fn set_aside_start(
+    shard: &Rc<Shard>,
+    directory: &Directory,
+    id: LogId,
+) -> Result<bool, OpenError> {
+    if !has_source(shard, id, directory.stored_high_watermark(id)).await {
+        return Ok(false);
+    }
+    directory.storage().set_aside_unreadable_start(id).await?;
+    let partition = shard.replicas().name_of(id);
+    millrace_log::error!(%partition, "the log-start file cannot be read; it is set aside, and the replica copies what it lacks");
+    Ok(true)
+}
+
 /// Returns whether another replica has opened an intact log that should have the committed records.
 /// If the same mistake was made on all brokers, none has.
 async fn has_source(shard: &Rc<Shard>, id: LogId, committed_end: Offset) -> bool {

@@ -170,6 +170,7 @@ fn export(entry: &Entry<'_>) -> Result<(), Box<dyn Error>> {
             let owner = match file.content {
                 KeptContent::Misplaced { owner, .. } => owner.ok_or("its log is not known")?,
                 KeptContent::TornTail(_) | KeptContent::CorruptTail(_) => log.id,
+                KeptContent::UnreadableStart => return Ok(()),
             };
             export_file(&log.path.join(file.name()), owner).map(drop)
         }

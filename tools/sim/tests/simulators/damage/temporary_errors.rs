@@ -47,6 +47,32 @@ fn an_unreadable_block_is_replaced_after_a_failed_attempt() {
 }
 
 #[test]
+fn a_replica_recovers_without_a_readable_copy_of_its_log_start() {
+    for broker in REPLICAS {
+        let mut cluster = Cluster::start(1, Topic::Plain, "2");
+        let leader = cluster.script.metadata().state.leader.unwrap();
+        assert_eq!(cluster.script.delete_records(leader.0, 15), ErrorCode::None);
+        cluster.values.drain(..20);
+        cluster.script.advance(Duration::from_secs(1));
+        cluster.script.stop(broker);
+        let disk = cluster.script.disk(broker);
+        for (path, content) in files::snapshot(&disk) {
+            if path.ends_with("log-start") {
+                // The second copy is cut off, and the first cannot be read.
+                files::replace(&disk, &path, Some(&content[..content.len() / 2]));
+                disk.set_unreadable(&path, Some(0)).unwrap();
+            }
+        }
+        cluster.check();
+        let mut paths = files::snapshot(&cluster.script.disk(broker)).into_keys();
+        assert!(
+            paths.any(|it| it.ends_with("log-start.0.unreadable")),
+            "broker {broker}"
+        );
+    }
+}
+
+#[test]
 fn a_skip_keeps_the_records_of_a_bucket_that_rejects_some_requests() {
     for seed in 0..12 {
         let script = uploaded_log(seed);
