@@ -77,6 +77,8 @@ impl Consumer {
             let code = ErrorCode::from_i16(data.error_code);
             if code != ErrorCode::None {
                 tracing::debug!(partition = self.partition, ?code, "a fetch was rejected");
+                self.context
+                    .record_fetch_error(self.partition, query.from, code);
                 if code == ErrorCode::OffsetOutOfRange {
                     return self.skip_deleted(link, leader_epoch).await;
                 }
@@ -126,7 +128,9 @@ impl Consumer {
         } = self;
         let mut position = self.position.get();
         position.high_watermark = u64::try_from(data.high_watermark).unwrap_or(0);
-        let fetched = match Fetched::parse(data, position.next, self.isolation_level) {
+        let is_lost = |offset| context.ledger.is_reported_lost(*partition, offset);
+        let parsed = Fetched::parse_with_losses(data, position.next, self.isolation_level, is_lost);
+        let fetched = match parsed {
             Ok(fetched) => fetched,
             Err(Violation(reason)) => {
                 let reason = format!("partition {partition}: {reason}");

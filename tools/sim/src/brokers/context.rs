@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use millrace_model::ErrorCode;
+
 use super::client::{Client, NoResponse};
-use super::faults::Faults;
+use super::faults::{Fault, Faults};
 use super::groups::Groups;
 use super::ledger::Ledger;
 use super::quorum::QuorumRequests;
@@ -55,6 +57,15 @@ pub(super) struct ClientContext {
 }
 
 impl ClientContext {
+    /// Records the error of a fetch at `offset`. Damage can destroy the only copy of a batch that was
+    /// never acknowledged, which the broker reports once and then skips.
+    pub(super) fn record_fetch_error(&self, partition: i32, offset: u64, code: ErrorCode) {
+        if code == ErrorCode::CorruptMessage && self.faults.borrow().count(Fault::DamagedFiles) > 0
+        {
+            self.ledger.record_reported_loss(partition, offset);
+        }
+    }
+
     /// Returns the same context for another topic, with new checkers.
     pub(super) fn for_topic(&self, topic: &'static str) -> Self {
         Self {

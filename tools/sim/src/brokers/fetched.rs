@@ -93,6 +93,16 @@ impl Fetched {
         from: u64,
         isolation_level: IsolationLevel,
     ) -> Result<Self, Violation> {
+        Self::parse_with_losses(data, from, isolation_level, |_| false)
+    }
+
+    /// Like [`Fetched::parse`], but allows a gap that starts at an offset for which `is_lost` holds.
+    pub(super) fn parse_with_losses(
+        data: PartitionData,
+        from: u64,
+        isolation_level: IsolationLevel,
+        is_lost: impl Fn(u64) -> bool,
+    ) -> Result<Self, Violation> {
         let mut aborted_producers = AbortedProducers::new(&data, isolation_level)?;
         let mut rest: Bytes = data.records.into_bytes();
         let mut scratch = Decompressor::new();
@@ -107,7 +117,7 @@ impl Fetched {
             let (base, producer_id) = (header.base_offset.0, header.producer_id.0);
             let end = base + u64::from(header.last_offset_delta) + 1;
             ensure!(
-                base <= fetched.next && fetched.next < end,
+                (base <= fetched.next || is_lost(fetched.next)) && fetched.next < end,
                 "{base}..{end} follows {}",
                 fetched.next
             );

@@ -57,6 +57,8 @@ pub(super) struct Ledger {
     partitions: RefCell<BTreeMap<i32, Partition>>,
     violation: RefCell<Option<Violation>>,
     commits: RefCell<BTreeMap<String, (i64, i64)>>,
+    /// The partitions and offsets from which a broker has reported records as lost.
+    reported_losses: RefCell<BTreeSet<(i32, u64)>>,
 }
 
 impl Ledger {
@@ -69,6 +71,17 @@ impl Ledger {
 
     pub(super) fn violation(&self) -> Option<Violation> {
         self.violation.borrow().clone()
+    }
+
+    /// Lets readers skip from `offset` to the next batch. Acknowledged records must still be read.
+    pub(super) fn record_reported_loss(&self, partition: i32, offset: u64) {
+        self.reported_losses
+            .borrow_mut()
+            .insert((partition, offset));
+    }
+
+    pub(super) fn is_reported_lost(&self, partition: i32, offset: u64) -> bool {
+        self.reported_losses.borrow().contains(&(partition, offset))
     }
 
     fn with_partition<T>(&self, partition: i32, change: impl FnOnce(&mut Partition) -> T) -> T {

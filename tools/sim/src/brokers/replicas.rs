@@ -83,6 +83,8 @@ async fn read_replica(context: &ClientContext, broker: SocketAddr, partition: i3
         let pending = async {
             let mut link = Link::connect(broker, &context.client.name).await?;
             let data = partition_of(link.call(FETCH, query.request()).await?)?;
+            let code = millrace_model::ErrorCode::from_i16(data.error_code);
+            context.record_fetch_error(partition, from, code);
             (data.error_code == 0).then_some(data)
         };
         let Some(data) = pending.await else {
@@ -93,7 +95,8 @@ async fn read_replica(context: &ClientContext, broker: SocketAddr, partition: i3
             pause().await;
             continue;
         };
-        match Fetched::parse(data, from, IsolationLevel::Uncommitted) {
+        let is_lost = |offset| ledger.is_reported_lost(partition, offset);
+        match Fetched::parse_with_losses(data, from, IsolationLevel::Uncommitted, is_lost) {
             Ok(fetched) => {
                 for record in &fetched.records {
                     ledger.record_read(partition, record.offset, record.id);
