@@ -206,24 +206,25 @@ impl<'a> Suite<'a> {
             self.measure_limits(directory).await?;
         }
         let placement = self.cpus.default_placement();
-        let target = self.start(placement.clone(), &[]).await?;
-        let protocols = match target.broker {
-            Some(_) => &Protocol::ALL[..],
-            None => &[Protocol::Kafka],
+        let protocols = match self.options.kafka {
+            Some(_) => &[Protocol::Kafka],
+            None => &Protocol::ALL[..],
         };
         for &protocol in protocols {
             for load in SuiteLoad::ALL {
+                // If an earlier load has raised the limits of a broker's caches, the next one pays
+                // for the page faults of filling them.
+                let target = self.start(placement.clone(), &[]).await?;
                 let peak = self.peak(&target, load, protocol).await?;
                 self.report.peaks.extend(peak);
-            }
-            for load in SuiteLoad::SUSTAINED {
-                self.curve(&target, load, protocol).await?;
+                if SuiteLoad::SUSTAINED.contains(&load) {
+                    self.curve(&target, load, protocol).await?;
+                }
             }
         }
-        if target.broker.is_none() {
+        if self.options.kafka.is_some() {
             return Ok(());
         }
-        drop(target);
         self.measure_scaling(placement.shards).await?;
         self.try_settings(&placement).await
     }
