@@ -510,7 +510,6 @@ mod tests {
             "millctl acl remove alice read topic:t --all",
             "millctl acl explain alice read",
             "millctl topic list --password secret",
-            "millctl quota set producer_byte_rate=1",
             "millctl quota set --client-id c",
             "millctl quota remove --ip localhost",
             "millctl subscription set s --match client=c",

@@ -35,6 +35,9 @@ fn quotas_and_subscriptions_are_set_listed_and_removed() {
     assert_eq!(json_of(&broker, "quota list"), quotas);
     json_of(&broker, &format!("quota remove {entity}"));
     broker.fails(3, &words(&format!("quota remove {entity}")), b"");
+    for without_entity in ["quota set producer_byte_rate=1", "quota remove"] {
+        broker.fails(2, &words(without_entity), b"");
+    }
     broker.fails(
         5,
         &words("quota set --default-ip producer_byte_rate=1"),
