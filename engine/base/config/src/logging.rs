@@ -27,7 +27,7 @@ const MODULES: &str = "\
     cpu_list data_dir delays dev device_memory faults file_system health host http inter_broker inter_broker_apis \
     join kafka lane lockstep log_io logging metrics mirror native neighbours notice observe operations otlp \
     pages partition peers placement planted process queues reader_memory refusal refused_sequences reload shard \
-    signals stall supervisor tasks tls_client trace tune watchdog";
+    signals stall supervisor tasks tls_client trace tune version watchdog";
 
 /// The libraries of the broker, which log under their own names.
 const LIBRARIES: &str = "\
