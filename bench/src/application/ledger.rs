@@ -245,6 +245,16 @@ impl ScheduledGroup {
             bytes: record.value.len() as u64,
         }
     }
+
+    /// Adds the records to the last of `groups` if they were due at the same time.
+    pub(super) fn append_to(self, groups: &mut Vec<Self>) {
+        match groups.last_mut().filter(|last| last.due == self.due) {
+            Some(last) => {
+                (last.records, last.bytes) = (last.records + self.records, last.bytes + self.bytes)
+            }
+            None => groups.push(self),
+        }
+    }
 }
 
 impl Pending {
@@ -261,12 +271,7 @@ impl Pending {
     }
 
     pub(super) fn add_group(&mut self, group: ScheduledGroup) {
-        match self.runs.last_mut().filter(|run| run.due == group.due) {
-            Some(run) => {
-                (run.records, run.bytes) = (run.records + group.records, run.bytes + group.bytes)
-            }
-            None => self.runs.push(group),
-        }
+        group.append_to(&mut self.runs);
     }
 
     /// Returns whether any of the records was scheduled after the warm-up.

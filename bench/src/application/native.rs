@@ -48,16 +48,30 @@ struct Pacer {
     timer: Timer,
 }
 
-/// The records that await their results, which may arrive in any order.
+/// The records that await their results. Those of different batches may arrive in any order.
 struct Deliveries {
     ledger: Arc<Ledger>,
     index: usize,
-    tracked: Mutex<FuturesUnordered<Tracked>>,
-    /// The record that waits for room in the producer's buffer.
-    sending: Mutex<Option<ScheduledGroup>>,
+    tracked: Mutex<Batches>,
 }
 
-struct Tracked(Delivery, ScheduledGroup);
+#[derive(Default)]
+struct Batches {
+    /// The delivery of each batch's first record.
+    deliveries: FuturesUnordered<Tracked>,
+    /// The records of each batch, by its slot. A free slot keeps its allocation.
+    records: Vec<Vec<ScheduledGroup>>,
+    free_slots: Vec<usize>,
+    /// The slot of each partition's latest batch.
+    latest: Vec<u32>,
+    /// The record that waits for room in the producer's buffer.
+    sending: Option<ScheduledGroup>,
+}
+
+struct Tracked {
+    delivery: Delivery,
+    slot: usize,
+}
 
 impl Producer {
     pub(super) async fn open(
@@ -107,7 +121,6 @@ impl Producer {
             ledger: Arc::clone(&ledger),
             index: self.pacer.index,
             tracked: Mutex::default(),
-            sending: Mutex::default(),
         };
         let sending = deliveries.beside(self.send_all(&mut source, &deliveries));
         let result = ledger.unless_finished(sending).await;
@@ -130,7 +143,7 @@ impl Producer {
             Writer::Plain(producer) => {
                 while let Some((record, group)) = pacer.next(source, Duration::MAX).await? {
                     deliveries
-                        .track(producer.send_borrowed(record), group)
+                        .track(producer.send_borrowed(record), record.partition, group)
                         .await?;
                 }
                 producer.flush().await;
@@ -144,7 +157,11 @@ impl Producer {
                     );
                     while let Some((record, group)) = pacer.next(source, end).await? {
                         deliveries
-                            .track(transaction.send(topic, record.into()), group)
+                            .track(
+                                transaction.send(topic, record.into()),
+                                record.partition,
+                                group,
+                            )
                             .await?;
                     }
                     transaction.commit().await.map_err(ClientError::from)?;
@@ -192,12 +209,13 @@ impl Deliveries {
     async fn track(
         &self,
         sending: impl Future<Output = Result<Delivery, ClientError>>,
+        partition: Option<PartitionId>,
         group: ScheduledGroup,
     ) -> Result<(), ClientError> {
-        *lock(&self.sending) = Some(group);
+        lock(&self.tracked).sending = Some(group);
         let delivery = sending.await?;
-        *lock(&self.sending) = None;
-        lock(&self.tracked).push(Tracked(delivery, group));
+        let partition = partition.expect("the source chooses the partitions");
+        lock(&self.tracked).add(delivery, partition.0 as usize, group);
         Ok(())
     }
 
@@ -221,21 +239,25 @@ impl Deliveries {
     /// Accounts for all results that have arrived. Returns `Ready` if none is left.
     fn poll_results(&self, cx: &mut Context<'_>) -> Poll<()> {
         let (mut tracked, mut stored) = (lock(&self.tracked), None);
-        while let Poll::Ready(Some((result, group))) = tracked.poll_next_unpin(cx) {
-            match result {
-                Ok(()) => stored
-                    .get_or_insert_with(|| self.pending())
-                    .add_group(group),
-                Err(error) => {
-                    self.pending().add_group(group);
-                    self.ledger.fail(error);
-                }
+        while let Poll::Ready(Some((result, slot))) = tracked.deliveries.poll_next_unpin(cx) {
+            let mut failed = None;
+            let pending = match result {
+                Ok(()) => &mut stored,
+                Err(_) => &mut failed,
+            };
+            let pending = pending.get_or_insert_with(|| self.pending());
+            let records = tracked.records[slot].drain(..);
+            records.for_each(|group| pending.add_group(group));
+            tracked.free_slots.push(slot);
+            if let Err(error) = result {
+                drop(failed);
+                self.ledger.fail(error);
             }
         }
         if let Some(stored) = stored {
             stored.acknowledge(self.ledger.now());
         }
-        match tracked.is_empty() {
+        match tracked.deliveries.is_empty() {
             true => Poll::Ready(()),
             false => Poll::Pending,
         }
@@ -247,21 +269,37 @@ impl Deliveries {
     }
 }
 
+impl Batches {
+    fn add(&mut self, delivery: Delivery, partition: usize, group: ScheduledGroup) {
+        self.sending = None;
+        if delivery.starts_batch() {
+            let slot = self.free_slots.pop().unwrap_or_else(|| {
+                self.records.push(Vec::new());
+                self.records.len() - 1
+            });
+            self.latest.resize(self.latest.len().max(partition + 1), 0);
+            self.latest[partition] = slot as u32;
+            self.deliveries.push(Tracked { delivery, slot });
+        }
+        group.append_to(&mut self.records[self.latest[partition] as usize]);
+    }
+}
+
 impl Drop for Deliveries {
     fn drop(&mut self) {
         let (mut unanswered, tracked) = (self.pending(), lock(&self.tracked));
-        for group in tracked.iter().map(|it| it.1).chain(*lock(&self.sending)) {
-            unanswered.add_group(group);
+        for group in tracked.records.iter().flatten().chain(&tracked.sending) {
+            unanswered.add_group(*group);
         }
     }
 }
 
 impl Future for Tracked {
-    type Output = (Result<(), ClientError>, ScheduledGroup);
+    type Output = (Result<(), ClientError>, usize);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = ready!(Pin::new(&mut self.0).poll(cx));
-        Poll::Ready((result.map(drop), self.1))
+        let result = ready!(Pin::new(&mut self.delivery).poll(cx));
+        Poll::Ready((result.map(drop), self.slot))
     }
 }
 

@@ -73,6 +73,7 @@ mod links;
 mod login;
 mod options;
 mod own_broker;
+mod prefetch;
 mod producer;
 mod queue;
 mod reason;

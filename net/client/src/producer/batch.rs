@@ -1,5 +1,6 @@
-//! A closed batch and its encoding as a frame.
+//! A batch from its first record to its result, and its encoding as a frame.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
@@ -7,19 +8,26 @@ use millrace_model::batch::BuildError;
 use millrace_model::{
     BatchSpec, Compression, ErrorCode, FRAME_ALIGN, FRAME_HEADER_LEN, LogId, ProducerStamp,
 };
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::builders::Builder;
-use super::inbox::{OpenBatch, Reservation};
-use super::record::{BatchPosition, Completion};
+use super::record::{BatchPosition, BatchResult, Completion};
+use super::spares::Builder;
 use crate::ClientError;
 
-/// Short frames share an allocation of this size, which each of them keeps alive.
-const BUFFER_LEN: usize = 16 << 10;
+/// A finished batch keeps the buffer of its frame up to this size. Allocating costs a small batch
+/// as much as encoding it.
+const MAX_KEPT_LEN: usize = 4 << 10;
 
-/// A batch that is waiting to be sent or acknowledged.
+/// A batch is boxed and reused, so that it stays in one place in the processor's cache while it
+/// passes through the queues of its partition.
 #[derive(Debug)]
 pub(super) struct Batch {
     content: Content,
+    /// The allocation of the frame, if it is short.
+    buffer: BytesMut,
+    /// The arrival time of the first record.
+    pub(super) since: Instant,
+    /// Set when the batch is closed, as is the deadline.
     pub(super) record_count: u32,
     /// Assigned on the first send and kept, so that the broker can detect duplicates.
     pub(super) stamp: Option<ProducerStamp>,
@@ -38,26 +46,80 @@ pub(super) struct Batch {
 enum Content {
     Records(Builder),
     Frame(Bytes, Option<ProducerStamp>),
+    Finished,
+}
+
+/// A batch's share of the producer's buffer, released on drop.
+#[derive(Debug)]
+struct Reservation {
+    buffer: Arc<Semaphore>,
+    bytes: usize,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.buffer.add_permits(self.bytes);
+    }
 }
 
 impl Batch {
-    pub(super) fn new(open: OpenBatch, deadline: Instant) -> Self {
-        Self {
-            record_count: open.builder.record_count(),
-            content: Content::Records(open.builder),
+    /// Opens a batch, in the allocations of a finished one if there is a `spare`.
+    pub(super) fn open(
+        now: Instant,
+        builder: Builder,
+        mut spare: Option<Box<Self>>,
+        completion: impl FnOnce(BatchResult) -> Completion,
+    ) -> Box<Self> {
+        let result = spare.as_mut().and_then(|it| it.completion.reusable());
+        let buffer = spare.as_mut().map(|it| std::mem::take(&mut it.buffer));
+        let batch = Self {
+            content: Content::Records(builder),
+            buffer: buffer.unwrap_or_default(),
+            since: now,
+            record_count: 0,
             stamp: None,
             may_be_stored: false,
-            deadline,
+            deadline: now,
             rejection: None,
             corruption_errors: 0,
-            completion: open.completion,
-            reservation: open.reservation,
+            completion: completion(result.unwrap_or_default()),
+            reservation: None,
+        };
+        match spare {
+            Some(mut spare) => {
+                *spare = batch;
+                spare
+            }
+            None => Box::new(batch),
         }
     }
 
+    /// # Panics
+    /// If the batch has been encoded.
+    pub(super) fn builder(&mut self) -> &mut Builder {
+        match &mut self.content {
+            Content::Records(builder) => builder,
+            _ => unreachable!("a batch is encoded after it is closed"),
+        }
+    }
+
+    /// Keeps the bytes of `permit` reserved in `buffer` until the batch is finished.
+    pub(super) fn reserve(&mut self, buffer: &Arc<Semaphore>, permit: SemaphorePermit<'_>) {
+        let reservation = self.reservation.get_or_insert_with(|| Reservation {
+            buffer: Arc::clone(buffer),
+            bytes: 0,
+        });
+        reservation.bytes += permit.num_permits();
+        permit.forget();
+    }
+
+    pub(super) fn close(&mut self, deadline: Instant) {
+        (self.record_count, self.deadline) = (self.builder().record_count(), deadline);
+    }
+
     /// Sets the result, after releasing the buffer, so that a waiter finds that room free.
-    pub(super) fn finish(self, result: Result<BatchPosition, ClientError>) {
-        drop(self.reservation);
+    pub(super) fn finish(&mut self, result: Result<BatchPosition, ClientError>) {
+        (self.content, self.reservation) = (Content::Finished, None);
         self.completion.complete(result);
     }
 
@@ -73,14 +135,18 @@ impl Batch {
         log: LogId,
         compression: Compression,
         level: Option<i32>,
-        out: &mut BytesMut,
     ) -> Result<(Bytes, Option<Builder>), BuildError> {
         let producer = self.stamp;
         match &mut self.content {
             Content::Records(builder) => {
                 let len = FRAME_HEADER_LEN + builder.len() + FRAME_ALIGN;
+                let mut long = BytesMut::new();
+                let out = match len <= MAX_KEPT_LEN {
+                    true => &mut self.buffer,
+                    false => &mut long,
+                };
                 if !out.try_reclaim(len) {
-                    *out = BytesMut::with_capacity(len.max(BUFFER_LEN));
+                    *out = BytesMut::with_capacity(len);
                 }
                 builder.build_frame(
                     log,
@@ -95,7 +161,7 @@ impl Batch {
                 let encoded = Content::Frame(frame.clone(), producer);
                 match std::mem::replace(&mut self.content, encoded) {
                     Content::Records(builder) => Ok((frame, Some(builder))),
-                    Content::Frame(..) => unreachable!("the batch had its records"),
+                    _ => unreachable!("the batch had its records"),
                 }
             }
             Content::Frame(frame, stamp) => {
@@ -107,6 +173,7 @@ impl Batch {
                 }
                 Ok((frame.clone(), None))
             }
+            Content::Finished => unreachable!("a finished batch is in no queue"),
         }
     }
 }
@@ -140,18 +207,12 @@ mod tests {
 
     use super::*;
 
-    fn batch() -> Batch {
+    fn batch() -> Box<Batch> {
         let mut builder = Builder::default();
         builder
             .append(None, Some(b"value"), [], Timestamp(7))
             .unwrap();
-        let open = OpenBatch {
-            builder,
-            completion: Completion::default(),
-            reservation: None,
-            since: Instant::now(),
-        };
-        Batch::new(open, Instant::now())
+        Batch::open(Instant::now(), builder, None, Completion::detached)
     }
 
     fn stamp(id: i64, sequence: i32) -> ProducerStamp {
@@ -168,19 +229,11 @@ mod tests {
         let log = LogId::default();
         let (mut patched, mut fresh) = (batch(), batch());
         patched.stamp = Some(stamp(1, 2));
-        patched
-            .frame(log, Compression::None, None, &mut BytesMut::new())
-            .unwrap();
+        patched.frame(log, Compression::None, None).unwrap();
         patched.stamp = Some(stamp(77, 5));
         fresh.stamp = Some(stamp(77, 5));
-        let patched = patched
-            .frame(log, Compression::None, None, &mut BytesMut::new())
-            .unwrap()
-            .0;
-        let fresh = fresh
-            .frame(log, Compression::None, None, &mut BytesMut::new())
-            .unwrap()
-            .0;
+        let patched = patched.frame(log, Compression::None, None).unwrap().0;
+        let fresh = fresh.frame(log, Compression::None, None).unwrap().0;
         assert_eq!(patched, fresh);
         let frame = Frame::check_stored(&patched, log.checksum_seed()).unwrap();
         assert_eq!(frame.batch().producer(), Some(stamp(77, 5)));

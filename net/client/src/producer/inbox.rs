@@ -1,41 +1,16 @@
 //! A partition's record accumulator: the open batch and the closed batches.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_model::{BatchBuilder, Header, PartitionId, Timestamp};
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{SemaphorePermit, oneshot};
 
-use super::builders::{Builder, Builders};
-use super::record::{BatchResult, Completion};
-use super::writer::TransactionState;
+use super::batch::Batch;
+use super::batch_list::BatchList;
+use super::sender::Sender;
 use super::{BorrowedRecord, Delivery};
 use crate::channels::Route;
 use crate::{ClientError, ErrorCode};
-
-/// A batch's share of the producer's buffer, released on drop.
-#[derive(Debug)]
-pub(super) struct Reservation {
-    pub(super) buffer: Arc<Semaphore>,
-    pub(super) bytes: usize,
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.buffer.add_permits(self.bytes);
-    }
-}
-
-/// The records accumulated for one batch.
-#[derive(Debug)]
-pub(super) struct OpenBatch {
-    pub(super) builder: Builder,
-    pub(super) completion: Completion,
-    pub(super) reservation: Option<Reservation>,
-    /// The arrival time of the first record.
-    pub(super) since: Instant,
-}
 
 /// The limits at which a batch is closed.
 #[derive(Clone, Copy, Debug)]
@@ -55,13 +30,8 @@ pub(super) struct Inbox {
     /// The pump's place in its session, if it has one.
     pub(super) route: Option<Route>,
     limits: BatchLimits,
-    buffer: Arc<Semaphore>,
-    /// The transaction state, for a transactional producer.
-    transaction: Option<Arc<TransactionState>>,
-    open: Option<OpenBatch>,
-    closed: VecDeque<OpenBatch>,
-    /// The results of all started batches. Completed ones are removed from the front.
-    pending_results: VecDeque<BatchResult>,
+    open: Option<Box<Batch>>,
+    closed: BatchList,
     /// Whether the open batch must be sent immediately.
     flush: bool,
     /// Whether the inbox accepts no more records.
@@ -81,19 +51,12 @@ pub(super) struct AppendOutcome {
 }
 
 impl Inbox {
-    pub(super) fn new(
-        limits: BatchLimits,
-        buffer: Arc<Semaphore>,
-        transaction: Option<Arc<TransactionState>>,
-    ) -> Self {
+    pub(super) fn new(limits: BatchLimits) -> Self {
         Self {
             route: None,
             limits,
-            buffer,
-            transaction,
             open: None,
-            closed: VecDeque::new(),
-            pending_results: VecDeque::new(),
+            closed: BatchList::default(),
             flush: false,
             ended: false,
             is_abandoned: false,
@@ -109,44 +72,32 @@ impl Inbox {
         record: &BorrowedRecord<'_>,
         timestamp: Timestamp,
         permit: SemaphorePermit<'_>,
-        builders: &Builders,
+        sender: &Sender,
     ) -> Result<AppendOutcome, ClientError> {
         if self.ended {
             return Err(ClientError::Closed);
         }
         let limit = self.limits.batch_bytes;
-        let full = self
-            .open
-            .take_if(|open| open.builder.len() + permit.num_permits() > limit);
-        let (mut closed, started) = (full.is_some(), self.open.is_none());
-        self.closed.extend(full);
-        if started {
-            self.open = Some(self.start(now, builders.take()));
-        }
-        let batch = self.open.as_mut().expect("a batch was just started");
+        let is_full = |open: &mut Box<Batch>| open.builder().len() + permit.num_permits() > limit;
+        let mut closed = self.open.as_mut().is_some_and(is_full) && self.close();
+        let started = self.open.is_none();
+        self.flush &= !started;
+        let batch = self.open.get_or_insert_with(|| sender.open_batch(now));
         let max_message_bytes = self.limits.max_message_bytes;
-        if let Err(error) = append(&mut batch.builder, record, timestamp, max_message_bytes) {
+        if let Err(error) = append(batch.builder(), record, timestamp, max_message_bytes) {
             // Only a new batch can be too small for a record.
-            self.open.take_if(|open| open.builder.is_empty());
+            self.open.take_if(|open| open.builder().is_empty());
             return Err(error);
         }
         let delivery = Delivery {
             result: batch.completion.batch_result(),
-            index: batch.builder.record_count() - 1,
+            index: batch.builder().record_count() - 1,
             partition,
             timestamp,
             waker: None,
         };
-        let reservation = batch.reservation.get_or_insert_with(|| Reservation {
-            buffer: Arc::clone(&self.buffer),
-            bytes: 0,
-        });
-        reservation.bytes += permit.num_permits();
-        permit.forget();
-        if batch.builder.len() >= limit {
-            self.closed.extend(self.open.take());
-            closed = true;
-        }
+        batch.reserve(&sender.buffer, permit);
+        closed |= batch.builder().len() >= limit && self.close();
         Ok(AppendOutcome {
             delivery,
             closed,
@@ -161,7 +112,7 @@ impl Inbox {
         now: Instant,
         idle: bool,
         has_capacity: bool,
-    ) -> Option<OpenBatch> {
+    ) -> Option<Box<Batch>> {
         if let Some(closed) = self.closed.pop_front() {
             return Some(closed);
         }
@@ -186,11 +137,8 @@ impl Inbox {
         since.checked_add(wait)
     }
 
-    /// Adds the results of the pending batches to `results`. Returns whether there is an open batch,
-    /// which is then due.
-    pub(super) fn flush(&mut self, results: &mut Vec<BatchResult>) -> bool {
-        let pending = self.pending_results.iter().filter(|it| !it.is_complete());
-        results.extend(pending.cloned());
+    /// Returns whether there is an open batch, which is then due.
+    pub(super) fn flush(&mut self) -> bool {
         self.flush = self.open.is_some();
         self.flush
     }
@@ -221,9 +169,9 @@ impl Inbox {
     }
 
     /// Ends the inbox, and returns its contents, which fail when they are dropped.
-    pub(super) fn abandon(&mut self) -> (VecDeque<OpenBatch>, Vec<Receipt>) {
+    pub(super) fn abandon(&mut self) -> (BatchList, Vec<Receipt>) {
         (self.ended, self.is_abandoned) = (true, true);
-        self.closed.extend(self.open.take());
+        self.close();
         (std::mem::take(&mut self.closed), self.take_receipts())
     }
 
@@ -232,21 +180,10 @@ impl Inbox {
         self.ended && self.open.is_none() && self.closed.is_empty()
     }
 
-    fn start(&mut self, now: Instant, mut builder: Builder) -> OpenBatch {
-        self.flush = false;
-        let mut reusable = None;
-        while let Some(result) = self.pending_results.pop_front_if(|it| it.is_complete()) {
-            reusable = reusable.or_else(|| result.into_reusable());
-        }
-        let completion = Completion::new(reusable.unwrap_or_default(), self.transaction.clone());
-        self.pending_results.push_back(completion.batch_result());
-        builder.set_in_transaction(self.transaction.is_some());
-        OpenBatch {
-            builder,
-            completion,
-            reservation: None,
-            since: now,
-        }
+    /// Closes the open batch, and returns whether there was one.
+    fn close(&mut self) -> bool {
+        let open = self.open.take();
+        open.map(|batch| self.closed.push_back(batch)).is_some()
     }
 }
 

@@ -7,6 +7,7 @@ use millrace_wire::Acks;
 use tokio::sync::{Notify, Semaphore};
 
 use super::inbox::Inbox;
+use crate::prefetch::prefetch;
 
 #[derive(Debug)]
 pub(crate) struct Mailbox {
@@ -64,6 +65,10 @@ impl Mailbox {
     pub(super) async fn finished(&self) {
         // The semaphore never has permits, so this waits until it is closed.
         let _ = self.running.acquire().await;
+    }
+
+    pub(super) fn prefetch(&self) {
+        prefetch(&self.inbox);
     }
 
     pub(super) fn inbox(&self) -> MutexGuard<'_, Inbox> {

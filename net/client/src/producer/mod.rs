@@ -1,8 +1,9 @@
 //! The producer, which batches records, sends them and reports each record's result.
 
 mod batch;
-mod builders;
+mod batch_list;
 mod cause;
+mod flushes;
 mod inbox;
 mod mailbox;
 mod multi_topic;
@@ -20,6 +21,7 @@ mod rounds;
 mod sender;
 mod session;
 mod slots;
+mod spares;
 mod topic_writer;
 mod writer;
 

@@ -53,7 +53,7 @@ impl Drop for Pump {
 
 impl Member for Box<Pump> {
     fn log(&self) -> LogId {
-        self.queue.options().log
+        Pump::log(self)
     }
 
     fn follows_leader(&self) -> bool {
@@ -93,6 +93,10 @@ impl Pump {
             rejections: 0,
             receipts: Vec::new(),
         }
+    }
+
+    pub(super) fn log(&self) -> LogId {
+        self.queue.options().log
     }
 
     /// Moves closed and due batches from the mailbox to the queue, and fails expired ones. The open

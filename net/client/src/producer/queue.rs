@@ -14,23 +14,23 @@
 //! transaction can only be aborted. The next transaction has a new producer epoch and starts at
 //! sequence 0.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use millrace_model::{
     Compression, ErrorCode, LogId, ProducerEpoch, ProducerId, ProducerStamp, Sequence, Timestamp,
 };
 use millrace_wire::{Ack, Acks, ProducerIdentity};
 
 use super::batch::Batch;
-use super::builders::Builder;
+use super::batch_list::BatchList;
 use super::cause::StorageErrorReason;
-use super::inbox::OpenBatch;
 use super::record::BatchPosition;
+use super::spares::{Builder, Spares};
 use super::writer::TransactionState;
 use crate::ClientError;
+use crate::prefetch::prefetch;
 
 /// Delay before resending a batch after a retriable error. Kafka's `retry.backoff.ms`.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -77,9 +77,9 @@ pub(super) enum Next {
 #[derive(Debug)]
 pub(super) struct Queue {
     options: QueueOptions,
-    waiting: VecDeque<Batch>,
-    in_flight: VecDeque<Batch>,
-    rejected: VecDeque<Batch>,
+    waiting: BatchList,
+    in_flight: BatchList,
+    rejected: BatchList,
     identity: Option<(ProducerId, ProducerEpoch)>,
     next_sequence: Sequence,
     /// Whether a sequence number was used but not stored, so that the broker rejects later ones.
@@ -89,34 +89,36 @@ pub(super) struct Queue {
     reason: StorageErrorReason,
     /// Whether any batch was answered on the current stream.
     progress: bool,
-    spare: Option<Builder>,
+    spare_builder: Option<Builder>,
+    spare_batch: Option<Box<Batch>>,
 }
 
 impl Queue {
     pub(super) fn new(options: QueueOptions) -> Self {
         Self {
             options,
-            waiting: VecDeque::new(),
-            in_flight: VecDeque::new(),
-            rejected: VecDeque::new(),
+            waiting: BatchList::default(),
+            in_flight: BatchList::default(),
+            rejected: BatchList::default(),
             identity: None,
             next_sequence: Sequence(0),
             gap: false,
             not_before: None,
             reason: StorageErrorReason::default(),
             progress: false,
-            spare: None,
+            spare_builder: None,
+            spare_batch: None,
         }
     }
 
     /// Appends a batch to the queue.
-    pub(super) fn accept(&mut self, batch: OpenBatch) {
-        let deadline = batch.since + self.options.delivery_timeout;
-        self.waiting.push_back(Batch::new(batch, deadline));
+    pub(super) fn accept(&mut self, mut batch: Box<Batch>) {
+        batch.close(batch.since + self.options.delivery_timeout);
+        self.waiting.push_back(batch);
     }
 
-    /// Returns the next action. A returned frame is considered sent, and may be cut from `buffer`.
-    pub(super) fn next(&mut self, now: Instant, buffer: &mut BytesMut) -> Next {
+    /// Returns the next action. A returned frame is considered sent.
+    pub(super) fn next(&mut self, now: Instant) -> Next {
         if let Some(transaction) = &self.options.transaction {
             if self.gap {
                 self.fail(&ClientError::Broker {
@@ -147,7 +149,7 @@ impl Queue {
         if self.in_flight.len() >= self.options.max_in_flight {
             return Next::Wait(None);
         }
-        self.send_front(buffer)
+        self.send_front()
     }
 
     /// Resets the sequence numbers once the outcome of every sent batch is known. Returns false if
@@ -165,7 +167,7 @@ impl Queue {
         true
     }
 
-    fn send_front(&mut self, buffer: &mut BytesMut) -> Next {
+    fn send_front(&mut self) -> Next {
         loop {
             let Some(mut batch) = self.waiting.pop_front() else {
                 return Next::Wait(None);
@@ -189,9 +191,9 @@ impl Queue {
                 compression_level,
                 ..
             } = self.options;
-            match batch.frame(log, compression, compression_level, buffer) {
+            match batch.frame(log, compression, compression_level) {
                 Ok((frame, builder)) => {
-                    self.spare = builder.or(self.spare.take());
+                    self.spare_builder = builder.or(self.spare_builder.take());
                     self.in_flight.push_back(batch);
                     return Next::Send(frame);
                 }
@@ -222,8 +224,9 @@ impl Queue {
                 base_offset: None,
                 append_timestamp: Timestamp::NONE,
             };
-            for batch in self.in_flight.drain(..) {
+            while let Some(mut batch) = self.in_flight.pop_front() {
                 batch.finish(Ok(stored));
+                self.spare_batch = Some(batch);
             }
             self.progress = true;
         }
@@ -245,6 +248,7 @@ impl Queue {
                     base_offset,
                     append_timestamp,
                 }));
+                self.spare_batch = Some(batch);
             }
             // The batch is stored, but is older than the five that the broker remembers.
             ErrorCode::DuplicateSequenceNumber if stamped => {
@@ -269,7 +273,7 @@ impl Queue {
             code if code.is_retriable() => {
                 batch.rejection = Some(code);
                 match code == ErrorCode::CorruptMessage && exceeds_corruption_limit(&mut batch) {
-                    true => self.fail_batch(self.corruption_error(), batch),
+                    true => self.fail_batch(self.corruption_error(), &mut batch),
                     false => self.schedule_retry(now, batch),
                 }
             }
@@ -305,7 +309,7 @@ impl Queue {
     /// Handles a sequence error. It is expected after a batch that will be resent. Otherwise the
     /// broker has lost acknowledged state, through retention or a power failure with
     /// `write.caching`.
-    fn handle_sequence_error(&mut self, now: Instant, mut batch: Batch, code: ErrorCode) {
+    fn handle_sequence_error(&mut self, now: Instant, mut batch: Box<Batch>, code: ErrorCode) {
         if self.rejected.is_empty() && !self.gap {
             tracing::warn!(log = %self.options.log, %code, "the broker has no state for this producer");
         }
@@ -317,7 +321,7 @@ impl Queue {
 
     /// Sets a batch aside for a retry. It keeps its sequence numbers, because a retriable error
     /// does not show whether an earlier attempt was stored.
-    fn schedule_retry(&mut self, now: Instant, batch: Batch) {
+    fn schedule_retry(&mut self, now: Instant, batch: Box<Batch>) {
         self.not_before = Some(now + RETRY_BACKOFF);
         self.rejected.push_back(batch);
     }
@@ -338,23 +342,23 @@ impl Queue {
                 return;
             };
             if is_corruption && exceeds_corruption_limit(&mut batch) {
-                self.fail_batch(self.corruption_error(), batch);
+                self.fail_batch(self.corruption_error(), &mut batch);
             } else if error.is_retriable() {
                 self.waiting.push_front(batch);
             } else {
-                self.fail_batch(error.clone(), batch);
+                self.fail_batch(error.clone(), &mut batch);
             }
         }
     }
 
     /// Fails all batches that are not in flight.
     pub(super) fn fail(&mut self, error: &ClientError) {
-        while let Some(batch) = self
+        while let Some(mut batch) = self
             .rejected
             .pop_front()
             .or_else(|| self.waiting.pop_front())
         {
-            self.fail_batch(error.clone(), batch);
+            self.fail_batch(error.clone(), &mut batch);
         }
     }
 
@@ -366,8 +370,13 @@ impl Queue {
             ..self.options.clone()
         };
         let mut previous = std::mem::replace(self, Self::new(options));
-        let batches = std::mem::take(&mut previous.waiting).into_iter();
-        (previous.waiting, self.waiting) = batches.partition(Batch::is_encoded);
+        let mut batches = std::mem::take(&mut previous.waiting);
+        while let Some(batch) = batches.pop_front() {
+            match batch.is_encoded() {
+                true => previous.waiting.push_back(batch),
+                false => self.waiting.push_back(batch),
+            }
+        }
         previous.fail(error);
     }
 
@@ -379,14 +388,14 @@ impl Queue {
             what: "the delivery",
             after,
         };
-        for batch in self.in_flight.iter().filter(|batch| batch.deadline <= now) {
+        for batch in self.in_flight.iter_mut().filter(|it| it.deadline <= now) {
             batch.completion.complete(Err(error.clone()));
         }
-        while let Some(batch) = self.rejected.pop_front_if(|batch| batch.deadline <= now) {
-            self.fail_batch(self.expiry_error(&batch, &error), batch);
+        while let Some(mut batch) = self.rejected.pop_front_if(|batch| batch.deadline <= now) {
+            self.fail_batch(self.expiry_error(&batch, &error), &mut batch);
         }
-        while let Some(batch) = self.waiting.pop_front_if(|batch| batch.deadline <= now) {
-            self.fail_batch(self.expiry_error(&batch, &error), batch);
+        while let Some(mut batch) = self.waiting.pop_front_if(|batch| batch.deadline <= now) {
+            self.fail_batch(self.expiry_error(&batch, &error), &mut batch);
         }
     }
 
@@ -409,7 +418,7 @@ impl Queue {
         }
     }
 
-    fn fail_batch(&mut self, error: ClientError, batch: Batch) {
+    fn fail_batch(&mut self, error: ClientError, batch: &mut Batch) {
         self.gap |= batch.stamp.is_some();
         batch.finish(Err(error));
     }
@@ -423,9 +432,15 @@ impl Queue {
         first.chain(in_flight).map(|batch| batch.deadline).min()
     }
 
-    /// Takes a builder whose buffers can be reused, if there is one.
-    pub(super) fn take_spare(&mut self) -> Option<Builder> {
-        self.spare.take()
+    /// Moves the allocations that the queue no longer needs to `spares`.
+    pub(super) fn return_spares(&mut self, spares: &mut Spares) {
+        spares.builders.extend(self.spare_builder.take());
+        spares.batches.extend(self.spare_batch.take());
+    }
+
+    /// Starts loading the batch that the next acknowledgement refers to.
+    pub(super) fn prefetch_oldest(&self) {
+        self.in_flight.front().into_iter().for_each(prefetch);
     }
 
     pub(super) fn options(&self) -> &QueueOptions {

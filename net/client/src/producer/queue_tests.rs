@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use millrace_model::batch::BATCH_HEADER_LEN;
 use millrace_model::{
     BatchBuilder, Compression, ErrorCode, FRAME_HEADER_LEN, Frame, LogId, Offset, ProducerEpoch,
@@ -14,7 +14,7 @@ use millrace_model::{
 };
 use millrace_wire::{Ack, Acks};
 
-use super::inbox::OpenBatch;
+use super::batch::Batch;
 use super::queue::{Next, Queue, QueueOptions, RETRY_BACKOFF};
 use super::record::{BatchResult, Completion, Delivery};
 use crate::{ClientError, PartitionId};
@@ -37,24 +37,16 @@ fn options() -> QueueOptions {
 }
 
 /// A batch of one to three records, the first of which holds `value`.
-fn open_batch(value: u32, now: Instant) -> (OpenBatch, BatchResult) {
+fn open_batch(value: u32, now: Instant) -> (Box<Batch>, BatchResult) {
     let mut builder = Box::new(BatchBuilder::new());
     for _ in 0..=value % 3 {
         builder
             .append(None, Some(&value.to_le_bytes()), [], Timestamp(1))
             .unwrap();
     }
-    let completion = Completion::default();
-    let result = completion.batch_result();
-    (
-        OpenBatch {
-            builder,
-            completion,
-            reservation: None,
-            since: now,
-        },
-        result,
-    )
+    let batch = Batch::open(now, builder, None, Completion::detached);
+    let result = batch.completion.batch_result();
+    (batch, result)
 }
 
 fn result(outcome: BatchResult) -> Option<Result<Option<Offset>, ClientError>> {
@@ -149,7 +141,7 @@ impl History {
     }
 
     fn send(&mut self) {
-        match self.queue.next(self.now, &mut BytesMut::new()) {
+        match self.queue.next(self.now) {
             Next::Send(frame) => self.frames_in_flight.push_back(frame),
             Next::InitProducerId => {
                 self.producers += 1;
@@ -259,13 +251,11 @@ fn a_rejected_batch_backs_off_before_retry() {
     let rejection = Ack::refused(ErrorCode::ThrottlingQuotaExceeded, Offset(0));
     history.queue.handle_ack(start, &rejection).unwrap();
     assert_eq!(
-        history.queue.next(start, &mut BytesMut::new()),
+        history.queue.next(start),
         Next::Wait(Some(start + RETRY_BACKOFF))
     );
     assert!(matches!(
-        history
-            .queue
-            .next(start + RETRY_BACKOFF, &mut BytesMut::new()),
+        history.queue.next(start + RETRY_BACKOFF),
         Next::Send(_)
     ));
     assert_eq!(result(outcome), None);
@@ -283,10 +273,7 @@ fn batches_for_another_broker_are_redirected_at_once() {
     history.queue.handle_ack(now, &rejection).unwrap();
     let error = ClientError::Protocol("the stream is left".to_owned());
     history.queue.stream_broken(now, &error);
-    assert!(matches!(
-        history.queue.next(now, &mut BytesMut::new()),
-        Next::Send(_)
-    ));
+    assert!(matches!(history.queue.next(now), Next::Send(_)));
     assert_eq!(result(outcome), None);
 }
 
@@ -298,8 +285,5 @@ fn an_unexpected_acknowledgement_is_an_error() {
         history.queue.handle_ack(history.now, &ack),
         Err(ClientError::Protocol(_))
     ));
-    assert_eq!(
-        history.queue.next(history.now, &mut BytesMut::new()),
-        Next::Wait(None)
-    );
+    assert_eq!(history.queue.next(history.now), Next::Wait(None));
 }

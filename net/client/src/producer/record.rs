@@ -1,6 +1,6 @@
 //! Producer records and their delivery results.
 
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use millrace_model::delay_headers::{DELIVER_AFTER, DELIVER_AT};
 use millrace_model::{Offset, PartitionId, Timestamp};
 
+use super::flushes::Incomplete;
 use super::writer::TransactionState;
 use crate::{ClientError, RecordHeader};
 
@@ -201,6 +202,16 @@ pub struct Delivery {
     pub(super) waker: Option<usize>,
 }
 
+impl Delivery {
+    /// Returns whether the record is the first of its batch. Any other record succeeds or fails
+    /// together with the producer's previous record for the same partition, so a single task that
+    /// sends many records needs to await only the first of each batch.
+    #[must_use]
+    pub fn starts_batch(&self) -> bool {
+        self.index == 0
+    }
+}
+
 impl Future for Delivery {
     type Output = Result<RecordMetadata, ClientError>;
 
@@ -259,28 +270,15 @@ impl BatchResult {
         Poll::Pending
     }
 
-    pub(super) fn is_complete(&self) -> bool {
-        self.lock().result.is_some()
-    }
-
-    /// Returns the allocation for another batch, if nothing else refers to it.
-    pub(super) fn into_reusable(mut self) -> Option<Self> {
+    /// Returns the allocation for another batch, if no delivery refers to it.
+    fn reusable(&mut self) -> Option<Self> {
         Arc::get_mut(&mut self.0)?.get_mut().ok()?.result = None;
-        Some(self)
-    }
-
-    /// Waits until the batch has succeeded or failed.
-    pub(super) async fn completed(&self) {
-        let mut slot = None;
-        let _ = poll_fn(|cx| self.poll(&mut slot, cx)).await;
+        Some(self.clone())
     }
 
     fn complete(&self, result: Result<BatchPosition, ClientError>) {
         let wakers = {
             let mut state = self.lock();
-            if state.result.is_some() {
-                return;
-            }
             state.result = Some(result);
             let others = std::mem::take(&mut state.wakers);
             state.first_waker.take().into_iter().chain(others)
@@ -290,34 +288,56 @@ impl BatchResult {
 }
 
 /// The handle that sets a batch's result. Dropping it first fails the batch with `Closed`.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Completion {
     result: BatchResult,
+    /// Present until the result is set.
+    incomplete: Option<Incomplete>,
     /// The transaction that cannot commit without this batch.
     transaction: Option<Arc<TransactionState>>,
 }
 
 impl Completion {
-    pub(super) fn new(result: BatchResult, transaction: Option<Arc<TransactionState>>) -> Self {
+    pub(super) fn new(
+        result: BatchResult,
+        incomplete: Incomplete,
+        transaction: Option<Arc<TransactionState>>,
+    ) -> Self {
         Self {
             result,
+            incomplete: Some(incomplete),
             transaction,
         }
     }
 
-    pub(super) fn batch_result(&self) -> BatchResult {
-        self.result.clone()
+    /// Creates a completion that belongs to no producer.
+    #[cfg(test)]
+    pub(super) fn detached(result: BatchResult) -> Self {
+        let flushes = Arc::<super::flushes::Flushes>::default();
+        Self::new(result, flushes.start_batch(), None)
     }
 
     /// Sets the result. Only the first call takes effect.
-    pub(super) fn complete(&self, result: Result<BatchPosition, ClientError>) {
+    pub(super) fn complete(&mut self, result: Result<BatchPosition, ClientError>) {
+        // A flush continues only after the result is visible.
+        let Some(_incomplete) = self.incomplete.take() else {
+            return;
+        };
         // Fail the transaction before any waiter sees the result.
-        if let (Some(transaction), Err(error)) = (&self.transaction, &result)
-            && !self.result.is_complete()
-        {
+        if let (Some(transaction), Err(error)) = (&self.transaction, &result) {
             transaction.fail(error.clone());
         }
         self.result.complete(result);
+    }
+
+    /// Returns an empty result in the allocation of this one, which must have been set.
+    pub(super) fn reusable(&mut self) -> Option<BatchResult> {
+        assert!(self.incomplete.is_none(), "a spare batch is finished");
+        self.result.reusable()
+    }
+
+    pub(super) fn batch_result(&self) -> BatchResult {
+        self.result.clone()
     }
 }
 

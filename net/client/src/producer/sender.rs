@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::builders::Builders;
+use super::batch::Batch;
+use super::flushes::Flushes;
 use super::pump::Pump;
+use super::record::Completion;
 use super::retried_errors::Reports;
+use super::spares::SharedSpares;
 use super::{ProducerOptions, TransactionState, session};
 use crate::channels::{Member, Sessions};
 use crate::runtime::race;
@@ -29,7 +32,8 @@ pub(super) struct Sender {
     pub(super) transaction: Option<Arc<TransactionState>>,
     /// Has a permit for each free byte of the buffer.
     pub(super) buffer: Arc<Semaphore>,
-    pub(super) builders: Builders,
+    pub(super) spares: SharedSpares,
+    pub(super) flushes: Arc<Flushes>,
     /// Receives the errors that are retried.
     pub(super) reports: Reports,
     /// Counts the records approximately, for [`RECORDS_PER_BUDGET_UNIT`].
@@ -52,12 +56,21 @@ impl Sender {
             buffer: Arc::new(Semaphore::new(options.buffer_bytes)),
             options,
             transaction,
-            builders: Builders::default(),
+            spares: SharedSpares::default(),
+            flushes: Arc::default(),
             reports: Reports::default(),
             records: AtomicU32::new(0),
             sessions: Sessions::default(),
             abandoned: Semaphore::new(0),
         }))
+    }
+
+    pub(super) fn open_batch(&self, now: Instant) -> Box<Batch> {
+        let (mut builder, spare) = self.spares.take();
+        builder.set_in_transaction(self.transaction.is_some());
+        Batch::open(now, builder, spare, |result| {
+            Completion::new(result, self.flushes.start_batch(), self.transaction.clone())
+        })
     }
 
     /// Passes a partition to the session for its leader's shard.

@@ -12,25 +12,28 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use millrace_wire::{Acks, ChannelId, ChannelRecord, ProduceChannelsOpen};
 
-use super::builders::Builder;
 use super::producer_ids::ProducerIds;
 use super::pump::{Leftover, Pump};
 use super::queue::Next;
 use super::rounds::{InFlight, Rounds};
 use super::sender::Sender;
+use super::spares::Spares;
 use crate::ClientError;
 use crate::channels::{
     Channels, Departure, Entrance, Event, LeaderCheck, Member, Purpose, Rings, Route,
 };
 use crate::client::LEADER_CHECK_INTERVAL;
+use crate::prefetch::prefetch;
 use crate::runtime::Alarm;
 use crate::statistics::ProduceCounts;
 
 /// Later deadlines are set in steps, so that obsolete entries do not pile up.
 const MAX_ALARM: Duration = Duration::from_secs(30);
+
+/// The state of more partitions than this would not stay in the first-level cache.
+const MAX_PREFETCHED: usize = 32;
 
 struct Session {
     sender: Arc<Sender>,
@@ -41,6 +44,8 @@ struct Session {
     /// The channels to advance when the connection accepts data again.
     blocked: Vec<ChannelId>,
     rounds: Rounds,
+    /// Channels whose acknowledgements probably arrive next.
+    recently_sent: Vec<ChannelId>,
     /// Entries that differ from their partition's `alarm_at` are obsolete.
     deadlines: BinaryHeap<Reverse<(Instant, ChannelId)>>,
     alarm: Alarm,
@@ -50,15 +55,13 @@ struct Session {
     checked: Vec<ChannelId>,
     silent: Vec<ChannelId>,
     has_other_brokers: bool,
-    /// The buffer from which frames are cut.
-    frames: BytesMut,
-    /// The builders of the batches that the current poll has sent.
-    spares: Vec<Builder>,
+    /// The allocations that the current poll has released.
+    spares: Spares,
     counts: ProduceCounts,
 }
 
 struct Partition {
-    pump: Box<Pump>,
+    pump: Pump,
     state: State,
     credit: i64,
     /// The frames on the channel that await an acknowledgement.
@@ -103,13 +106,13 @@ pub(super) async fn run(sender: Arc<Sender>, entrance: Entrance<Box<Pump>>) {
         channels,
         rings: Rings::default(),
         blocked: Vec::new(),
+        recently_sent: Vec::new(),
         deadlines: BinaryHeap::new(),
         producer_ids: ProducerIds::default(),
         leader_check: LeaderCheck::default(),
         checked: Vec::new(),
         silent: Vec::new(),
-        frames: BytesMut::new(),
-        spares: Vec::new(),
+        spares: Spares::default(),
         counts: ProduceCounts::default(),
     };
     let result = poll_fn(|cx| session.poll(cx)).await;
@@ -132,6 +135,13 @@ impl Session {
         }
         while let Poll::Ready(event) = self.channels.poll_event(cx) {
             let (id, event) = event?;
+            if !self.recently_sent.is_empty() {
+                let sent = &self.recently_sent;
+                Self::prefetch(&mut self.channels, sent, |pump| {
+                    pump.queue.prefetch_oldest()
+                });
+                self.recently_sent.clear();
+            }
             self.handle(now, id, event);
         }
         self.handle_deadlines(now);
@@ -169,7 +179,7 @@ impl Session {
         for pump in self.entrance.take_arrivals() {
             let mailbox = Arc::clone(&pump.mailbox);
             let channel = self.channels.insert(Partition {
-                pump,
+                pump: *pump,
                 state: State::Closed,
                 credit: 0,
                 in_flight: InFlight::default(),
@@ -197,18 +207,33 @@ impl Session {
             due.append(&mut self.blocked);
         }
         let batches = self.counts.batches;
+        Self::prefetch(&mut self.channels, &due, |pump| pump.mailbox.prefetch());
         for id in due.drain(..) {
             self.advance(now, id, is_writable);
         }
         due.append(&mut self.rings.urgent);
         self.rings.urgent = due;
-        self.sender.builders.put_all(&mut self.spares);
+        self.sender.spares.put_all(&mut self.spares);
         let has_batches = self.counts.batches > batches;
         self.counts.writes += u64::from(has_batches);
         if is_round {
             self.rounds.record_round(has_batches);
         }
         round_at.filter(|_| !is_round)
+    }
+
+    /// Starts loading the state of these partitions, and then what it refers to.
+    fn prefetch(channels: &mut Channels<Partition>, ids: &[ChannelId], more: impl Fn(&Pump)) {
+        for id in ids {
+            if let Some(partition) = channels.get_mut(*id) {
+                prefetch(partition);
+            }
+        }
+        for id in ids {
+            if let Some(partition) = channels.get_mut(*id) {
+                more(&partition.pump);
+            }
+        }
     }
 
     /// Moves a partition's batches as far as possible, and sets its next deadline.
@@ -224,14 +249,17 @@ impl Session {
                 break partition;
             }
             let queue = &mut partition.pump.queue;
-            match queue.next(now, &mut self.frames) {
+            match queue.next(now) {
                 Next::Send(frame) => {
                     queue.record_written();
-                    self.spares.extend(queue.take_spare());
+                    queue.return_spares(&mut self.spares);
                     partition.credit -= frame.len() as i64;
                     if self.sender.options.acks != Acks::None {
                         partition.awaited_since.get_or_insert(now);
                         self.rounds.record_sent(&mut partition.in_flight);
+                        if self.recently_sent.len() < MAX_PREFETCHED {
+                            self.recently_sent.push(id);
+                        }
                     }
                     self.counts.record_frame(&frame);
                     let is_drained = !queue.has_unsent() && partition.leftover.open_until.is_none();
@@ -367,6 +395,7 @@ impl Session {
                 if let Err(error) = partition.pump.handle_ack(now, &ack) {
                     return self.evict(id, error);
                 }
+                partition.pump.queue.return_spares(&mut self.spares);
                 let Leftover {
                     open_until,
                     is_done,
@@ -444,7 +473,7 @@ impl Session {
         if let State::Closing { .. } = state {
             tracing::warn!(log = %pump.log(), %error, "records sent without acknowledgements may be lost");
         }
-        pump.depart(match state {
+        Box::new(pump).depart(match state {
             State::Closed => Departure::Moved,
             State::Opening { .. } => Departure::NotOpened(error),
             State::Open | State::Closing { .. } => Departure::Broken(error),

@@ -83,18 +83,12 @@ impl TopicWriter {
             self.supports_delays.get_or_init(|| ());
         }
         let permit = self.sender.reserve(record.len_bound()).await?;
-        let timestamp = record.timestamp.unwrap_or_else(now_timestamp);
         let mailbox = self.mailbox(partition);
+        mailbox.prefetch();
+        let timestamp = record.timestamp.unwrap_or_else(now_timestamp);
         let now = client.shared().runtime.now();
         let mut inbox = mailbox.inbox();
-        let outcome = inbox.add(
-            now,
-            partition,
-            &record,
-            timestamp,
-            permit,
-            &self.sender.builders,
-        )?;
+        let outcome = inbox.add(now, partition, &record, timestamp, permit, &self.sender)?;
         if outcome.closed {
             self.sticky.batch_closed(partition.0);
             mailbox.wake(&inbox);
@@ -133,8 +127,7 @@ impl TopicWriter {
     fn mailbox(&self, partition: PartitionId) -> &Arc<Mailbox> {
         self.mailboxes.get_or_init(partition, || {
             let sender = &self.sender;
-            let buffer = Arc::clone(&sender.buffer);
-            let inbox = Inbox::new(self.batch_limits(), buffer, sender.transaction.clone());
+            let inbox = Inbox::new(self.batch_limits());
             let mailbox = Arc::new(Mailbox::new(inbox, sender.options.acks));
             sender.client.shared().outstanding.add(&mailbox);
             let topic = self.topic.id;
@@ -176,14 +169,16 @@ impl TopicWriter {
     }
 }
 
-/// Sends all queued records of these topics, and waits until each has succeeded or failed.
+/// Sends all queued records of these topics, which must be all of one producer, and
+/// waits until each has succeeded or failed.
 pub(super) async fn flush(writers: &[impl AsRef<TopicWriter>]) {
-    let (mut results, mut receipts) = (Vec::new(), Vec::new());
+    let Some(first) = writers.first() else { return };
+    let (completed, mut receipts) = (first.as_ref().sender.flushes.begin(), Vec::new());
     for writer in writers.iter().map(AsRef::as_ref) {
         let needs_receipt = writer.sender.options.acks == Acks::None;
         for mailbox in writer.mailboxes.iter() {
             let mut inbox = mailbox.inbox();
-            let has_open_batch = inbox.flush(&mut results);
+            let has_open_batch = inbox.flush();
             if needs_receipt {
                 receipts.push(inbox.request_receipt());
             }
@@ -192,9 +187,7 @@ pub(super) async fn flush(writers: &[impl AsRef<TopicWriter>]) {
             }
         }
     }
-    for result in results {
-        result.completed().await;
-    }
+    completed.await;
     for receipt in receipts {
         // The sender signals by being dropped.
         let _ = receipt.await;
