@@ -176,6 +176,10 @@ fn run_capture(options: &CaptureOptions) -> Result<ExitCode, BenchError> {
 }
 
 fn run_suite(options: &SuiteOptions) -> Result<ExitCode, BenchError> {
+    if options.loads {
+        writeln!(std::io::stdout(), "{:#}", suite::load_arguments())?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let running = unless_interrupted(suite::run(options, own_command()));
     let report = runtime(None)?.block_on(running)?;
     let page = suite::page(std::slice::from_ref(&report));

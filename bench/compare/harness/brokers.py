@@ -184,7 +184,7 @@ def _prepare_sink(config, directory, bench):
 
 
 def _prepare(config, directory, options, before):
-    if config in ("millrace", "portable"):
+    if config in ("millrace", "millrace-quic", "portable"):
         flags = [*options.millrace_flag, *(["--io", "portable"] if config == "portable" else [])]
         return _prepare_millrace(config, directory, options.binary, flags, before)
     if config == "earlier":

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from . import brokers, clients, loads, proc
-from .loads import FLUSH, KAFKA, MILLRACE
+from .loads import FLUSH, KAFKA, MILLRACE, QUIC
 
 ROUNDS = 5
 
@@ -64,15 +64,16 @@ def _series(load: str, *more: str) -> list[Series]:
 
 
 COMPARISONS = {
+    "curve": Comparison(_series("curve", QUIC, FLUSH), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-warm-up"),
+    "bulk": Comparison(_series("bulk", QUIC, FLUSH), dataclasses.replace(SIZES, seconds="4s", warm_seconds="4s")),
     "keyed-6": Comparison(_series("keyed-6", FLUSH)),
     "keyed-100": Comparison([Series("keyed-caching", MILLRACE), *_series("keyed-100", FLUSH)]),
     "keyed-fast": Comparison(_series("keyed-fast", FLUSH)),
     "keyed-1000": Comparison(_series("keyed-1000", FLUSH)),
     "keyed-replicated": Comparison(_series("keyed-replicated")),
     "keyed-highest": Comparison(_series("keyed-highest"), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-fast"),
-    "backlog": Comparison(_series("backlog")),
-    "produce-4": Comparison(_series("produce-4"), dataclasses.replace(SIZES, seconds="3s")),
-    "single": Comparison(_series("single"), dataclasses.replace(SIZES, seconds="3s")),
+    "backlog": Comparison(_series("backlog", QUIC)),
+    "single": Comparison(_series("single", QUIC, FLUSH), dataclasses.replace(SIZES, seconds="2s")),
     "read-back": Comparison(_series("read-back")),
     "singles": Comparison([Series("caching", MILLRACE), *_series("singles")]),
     "commits": Comparison(_series("commits"), dataclasses.replace(SIZES, singles=400)),
@@ -80,6 +81,9 @@ COMPARISONS = {
     "queue-work": Comparison(_series("queue-work")),
     "topics": Comparison(_series("topics"), is_cold=True),
 }
+
+# The comparisons of the README, which is written as soon as these have results.
+HEADLINE = ("curve", "bulk", "single", "backlog", "keyed-replicated")
 
 
 def measure(comparison: Comparison, options: argparse.Namespace) -> list[Run]:
@@ -122,18 +126,18 @@ def steal_time(runs: list[Run]) -> float:
 
 @contextlib.contextmanager
 def _running(series: Series, options: argparse.Namespace) -> Iterator[Any]:
-    with brokers.running(series.config, options, loads.LOADS[series.load]) as broker:
+    with brokers.running(series.config, options, loads.PUBLISHED_LOADS[series.load]) as broker:
         yield broker
         # The data is discarded, so Kafka need not flush and close each of its logs.
-        if series.config != MILLRACE and isinstance(broker, brokers.Broker):
+        if series.config in (KAFKA, FLUSH) and isinstance(broker, brokers.Broker):
             broker.server.signal(signal.SIGKILL)
 
 
 def _warm_up(broker: Any, series: Series, comparison: Comparison, options: argparse.Namespace) -> None:
     series = series._replace(load=comparison.warm_up_load or series.load)
     deadline = time.monotonic() + MAX_WARM_UP_SECONDS_PER_JVM * len(broker.pids)
-    loads.LOADS[series.load].run(broker, options, QUICK_SIZES if options.quick else dataclasses.replace(comparison.sizes, seconds="1s"))
-    if options.quick or series.config == MILLRACE:
+    loads.PUBLISHED_LOADS[series.load].run(broker, options, QUICK_SIZES if options.quick else dataclasses.replace(comparison.sizes, seconds="1s"))
+    if options.quick or series.config in (MILLRACE, QUIC):
         return
     # Repeats the whole run, because new connections and groups also invalidate compiled code.
     warm_runs = 0
@@ -161,7 +165,7 @@ def _run(broker: Any, series: Series, sizes: loads.Sizes, options: argparse.Name
     began, (_, stolen) = time.monotonic(), proc.machine_cpu_seconds()
     try:
         cpu_before, compilers_before = sum(map(proc.cpu_seconds, broker.pids)), proc.compiler_cpu_seconds(broker.pids)
-        figures = loads.LOADS[series.load].run(broker, options, sizes)
+        figures = loads.PUBLISHED_LOADS[series.load].run(broker, options, sizes)
         compiling = sum(used - compilers_before.get(thread, 0) for thread, used in proc.compiler_cpu_seconds(broker.pids).items())
         compiler = compiling / (sum(map(proc.cpu_seconds, broker.pids)) - cpu_before or 1)
     except loads.FAILURES as error:

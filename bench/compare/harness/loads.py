@@ -16,10 +16,13 @@ from typing import Any
 
 import launcher
 
-from . import clients, install, memory, nats, proc, topics, wire
+from . import clients, install, memory, nats, proc, suite, topics, wire
 
 KAFKA, FLUSH, MILLRACE = "kafka", "kafka-flush", "millrace"
 NATS, NATS_DURABLE = "nats", "nats-durable"
+
+# Millrace with its load over the native protocol.
+QUIC = "millrace-quic"
 
 # Millrace of another build, to see what has changed.
 EARLIER = "earlier"
@@ -57,6 +60,12 @@ GROWING_SECONDS = 90
 
 # The fraction of the target rate that counts as reached, as in millrace-bench.
 REACHED_FRACTION = 0.95
+
+# The rates of the keyed curve, which ends at the first that is not reached.
+CURVE_RATES = (5_000, 10_000, 20_000, 40_000, 80_000, 160_000, 320_000, 640_000)
+
+# Each of the bulk load's 64 partitions keeps about 50 MB, so that retention begins within the warm-up.
+BULK_RETENTION = ("--topic-config", f"segment.bytes={16 << 20}", "--topic-config", f"retention.bytes={32 << 20}")
 
 # The records of a backlog, as a multiple of `Sizes.records`.
 BACKLOG_FACTOR = 4
@@ -205,8 +214,32 @@ def _of_bench(report):
 
 
 def _bench(broker, options, mode, *more, target=None):
-    target = target or ["--kafka", broker.kafka]
+    target = target or (["--broker", broker.quic] if broker.config == QUIC else ["--kafka", broker.kafka])
     return clients.bench(options.bench, mode, broker, target, "--label", f"{broker.config}: {mode}", *more)
+
+
+def _suite(broker: Any, options: Any, load: str, *more: object, **changes: object) -> dict[str, Any]:
+    """Runs a load of `millrace-bench suite` with further options, and with `changes` to its own."""
+    protocol = "quic" if broker.config == QUIC else "kafka"
+    return _bench(broker, options, *suite.arguments(options.bench, load, protocol, **changes), *more)
+
+
+def bulk(broker: Any, options: Any, sizes: Sizes) -> Figures:
+    """The suite's bulk load, under retention."""
+    return _of_bench(_suite(broker, options, "bulk", *BULK_RETENTION, "--duration", sizes.seconds, "--warm-up", sizes.warm_seconds))
+
+
+def curve(broker: Any, options: Any, sizes: Sizes) -> Figures:
+    """The suite's keyed load at rising rates."""
+    steps, topic = {}, _shared_topic(broker, "keyed-100", 100)
+    times = ("--duration", sizes.seconds, "--warm-up", sizes.warm_seconds)
+    for rate in CURVE_RATES[: 2 if options.quick else None]:
+        report = _suite(broker, options, "keyed", *topic, *times, "--rate", rate, partitions=None)
+        figures = _of_bench(report) | {"cpu_us_per_record": report["broker_cpu_seconds_per_gb"] * SIZE / 1000}
+        steps[str(rate)] = {name: figures[name] for name in ("records_s", "ack_p50_us", "ack_p99_us", "cpu_us_per_record", "is_saturated")}
+        if figures["is_saturated"]:
+            break
+    return {"steps": steps}
 
 
 def produce_4(broker, options, sizes):
@@ -257,23 +290,7 @@ def single(broker, options, sizes):
     """One record at a time."""
     if broker.config.startswith("nats"):
         return _nats_publish(broker, sizes, "sync", sizes.singles, 1)
-    report = _bench(
-        broker,
-        options,
-        "produce",
-        "--batch",
-        1,
-        "--in-flight",
-        1,
-        "--record-size",
-        SIZE,
-        "--client-threads",
-        1,
-        "--duration",
-        sizes.seconds,
-        "--warm-up",
-        sizes.warm_seconds,
-    )
+    report = _suite(broker, options, "single", "--duration", sizes.seconds, "--warm-up", sizes.warm_seconds)
     return _of_bench(report) | {"report": report}
 
 
@@ -377,9 +394,8 @@ def _keyed(
         first_warm_up = JVM_SPREAD_WARM_UP if is_kafka else "5s"
         warm_up = "0s" if is_new else sizes.warm_seconds if options.quick or sizes.is_repeat else first_warm_up
         topic = _shared_topic(broker, f"keyed-{partitions}", partitions, replicas, [("write.caching", "true")] if is_caching else [])
-        shape = ("--keys", "uniform", *topic, "--producers", producers, "--consumers", 2)
-        times = ("--linger", linger, "--duration", sizes.seconds, "--warm-up", warm_up)
-        report = _bench(broker, options, "e2e", *shape, *times, "--rate", rate, "--record-size", SIZE)
+        times = ("--duration", sizes.seconds, "--warm-up", warm_up)
+        report = _suite(broker, options, "keyed", *topic, *times, "--rate", rate, partitions=None, producers=producers, linger=linger)
         return _of_bench(report) | {"report": report}
 
     return keyed
@@ -387,11 +403,10 @@ def _keyed(
 
 def keyed_highest(broker: Any, options: Any, sizes: Sizes) -> Figures:
     """The highest rate of keyed records with a p99 under 50 ms."""
-    shape = ("--keys", "uniform", "--partitions", 100, "--producers", 10, "--consumers", 2, "--linger", "5ms", "--record-size", SIZE)
     if broker.config == KAFKA and not options.quick and not sizes.is_repeat:
-        _bench(broker, options, "e2e", *shape, "--rate", 20_000, "--duration", JVM_SPREAD_WARM_UP)
+        _suite(broker, options, "keyed", "--rate", 20_000, "--duration", JVM_SPREAD_WARM_UP, linger="5ms")
     bound, rate = ("p99=1s", 2_000) if options.quick else ("p99=50ms", 40_000)
-    report = _bench(broker, options, "e2e", *shape, "--ramp", bound, "--rate", rate, "--duration", sizes.seconds, "--warm-up", "500ms")
+    report = _suite(broker, options, "keyed", "--ramp", bound, "--rate", rate, "--duration", sizes.seconds, "--warm-up", "500ms", linger="5ms")
     if report["ramp"]["highest"] is None:
         raise clients.ClientFailed(f"no rate met {bound}")
     return _of_bench(report) | {"highest_records_s": report["ramp"]["highest"]}
@@ -726,6 +741,9 @@ LOADS = {
     "queue-work": Load(_queue(300, "5ms", 4)),
     "topics": Load(many_topics),
 }
+
+# Loads that only the published comparisons use, because the tables of `run` cannot show them.
+PUBLISHED_LOADS = LOADS | {"curve": Load(curve), "bulk": Load(bulk), "keyed-warm-up": Load(_keyed(100, 10, 20_000, "1ms"))}
 
 # Those whose clients are compiled here.
 OF_RDKAFKA = ("rdkafka", "transactions", "commits", "read-back", "pressure", "singles", "caching")

@@ -34,7 +34,7 @@ pub struct CaptureOptions {
 #[derive(Clone, Debug, Args)]
 pub struct SuiteOptions {
     /// A directory on the disk to measure. The suite removes everything that it writes there.
-    #[arg(long, value_name = "DIR", required_unless_present = "kafka")]
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["kafka", "loads"])]
     pub data_dir: Option<PathBuf>,
     /// About how long the whole suite takes. Shorter suites are less precise.
     #[arg(long, default_value = "10m", value_parser = duration)]
@@ -57,6 +57,9 @@ pub struct SuiteOptions {
     /// Print the report as JSON.
     #[arg(long)]
     pub json: bool,
+    /// Print the arguments of each load as JSON, by protocol, and run nothing.
+    #[arg(long, exclusive = true)]
+    pub loads: bool,
     /// Encryption and authentication.
     #[command(flatten)]
     pub access: Access,

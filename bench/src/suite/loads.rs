@@ -137,6 +137,17 @@ impl fmt::Display for SuiteLoad {
     }
 }
 
+/// Returns the command line of each load by protocol, for the published comparisons and for scripts.
+#[must_use]
+pub fn load_arguments() -> serde_json::Value {
+    let loads = SuiteLoad::ALL.map(|load| {
+        let [kafka, quic] = Protocol::ALL.map(|protocol| load.arguments(protocol));
+        let arguments = serde_json::json!({"kafka": kafka, "quic": quic});
+        (load.to_string(), arguments)
+    });
+    loads.into_iter().collect()
+}
+
 pub(super) fn item(limits: &Limits, probe: Probe) -> Option<&Item> {
     limits.items.iter().find(|item| item.name == probe.name())
 }

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use indicatif::ProgressBar;
 use millrace_latency::display::size;
 
+pub use loads::load_arguments;
 pub use page::{page, text};
 pub use process::serve;
 pub use results::{SuiteReport, read};
