@@ -39,6 +39,7 @@ mod replica_run;
 mod retention;
 mod scan;
 mod scanned;
+mod scheduler;
 mod segment;
 mod space;
 mod start_file;
@@ -81,4 +82,9 @@ pub use producers::{
 pub use replica_run::{ReplicaError, ReplicaRun};
 pub use retention::DeletionCause;
 pub use scan::{FrameSummary, Item, Stop};
-pub use storage::{LayoutUpgrade, RecoveryReport, ReplicaCount, Spawner, Storage, StorageStats};
+pub use scheduler::IoClass;
+#[cfg(feature = "files")]
+pub use scheduler::{DeviceScheduler, IoScheduler, MaxSlowdowns, Permit};
+pub use storage::{
+    LayoutFeature, LayoutUpgrade, RecoveryReport, ReplicaCount, Spawner, Storage, StorageStats,
+};

@@ -41,9 +41,7 @@ pub(crate) struct StartFile {
     /// The end of the deleted segments and the state there, for when no sealed segment is left to
     /// provide it.
     pub(crate) deleted: Option<DeletedSegmentsState>,
-    /// The log's *generation*: a number that starts at random and changes with each
-    /// truncation. It is 0 until the log uses a journal. Journal runs from another generation are
-    /// ignored.
+    /// The log's [generation](crate::log::generation). Both 0 and 1 stand for the initial one.
     pub(crate) generation: u32,
     /// Present once the log has been tiered.
     pub(crate) tier: Option<StoredTier>,

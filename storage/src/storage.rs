@@ -14,6 +14,7 @@ use crate::log::{Log, LogShared};
 use crate::memory_pressure::MemoryPressureSignal;
 use crate::origin::MisplacedFile;
 use crate::producers::ProducerBudget;
+use crate::scheduler::IoScheduler;
 use crate::space::ZERO_WRITE;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::tail::TailPool;
@@ -29,9 +30,29 @@ use std::rc::{Rc, Weak};
 /// Starts a task in the background of the shard, for read-ahead.
 pub type Spawner = Rc<dyn Fn(Pin<Box<dyn Future<Output = ()>>>)>;
 
-/// Makes earlier releases reject a data directory. It must be cheap to repeat. The argument is
-/// whether the log-start file records that eviction is suspended.
-pub type LayoutUpgrade = Rc<dyn Fn(bool) -> Pin<Box<dyn Future<Output = std::io::Result<()>>>>>;
+/// Makes the releases that lack a feature reject a data directory. It must be cheap to repeat.
+pub type LayoutUpgrade =
+    Rc<dyn Fn(LayoutFeature) -> Pin<Box<dyn Future<Output = std::io::Result<()>>>>>;
+
+/// Something that a log is about to store, and that earlier releases would misread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LayoutFeature {
+    /// The log-start file of a tiered log.
+    Eviction,
+    /// The same, while eviction is suspended.
+    EvictionSuspension,
+    /// Journal runs of a log that has not recorded its generation.
+    InitialGeneration,
+}
+
+impl LayoutFeature {
+    pub(crate) const fn of_tiered_log(is_suspended: bool) -> Self {
+        match is_suspended {
+            true => Self::EvictionSuspension,
+            false => Self::Eviction,
+        }
+    }
+}
 
 /// The result of recovering a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,6 +103,9 @@ pub(crate) struct Shared<D: Disk> {
     pub(crate) recycled_bytes: Cell<u64>,
     pub(crate) layout_upgrade: RefCell<Option<LayoutUpgrade>>,
     journal: RefCell<Option<Rc<Journal<D>>>>,
+    /// See [`Storage::record_undrained_journal`].
+    pub(crate) has_undrained_journal: Cell<bool>,
+    pub(crate) scheduler: IoScheduler,
     pub(crate) spawner: RefCell<Option<Spawner>>,
     zeros: RefCell<Option<D::Page>>,
     /// The number of logs that are currently writing zeros.
@@ -115,6 +139,8 @@ impl<D: Disk> Shared<D> {
             recycled_bytes: Cell::default(),
             layout_upgrade: RefCell::default(),
             journal: RefCell::default(),
+            has_undrained_journal: Cell::default(),
+            scheduler: IoScheduler::default(),
             spawner: RefCell::default(),
             zeros: RefCell::default(),
             zeroing: Cell::default(),
@@ -207,8 +233,14 @@ impl<D: Disk> Storage<D> {
         *self.shared.spawner.borrow_mut() = Some(spawner);
     }
 
-    /// Sets the step that precedes each write of a tiered log's log-start file. An earlier release
-    /// would take the local start for the log start offset.
+    /// Returns the shard's handle on the scheduler of this storage's device.
+    #[cfg(feature = "files")]
+    #[must_use]
+    pub fn scheduler(&self) -> &IoScheduler {
+        &self.shared.scheduler
+    }
+
+    /// Sets the step that precedes each use of a [`LayoutFeature`].
     pub fn set_layout_upgrade(&self, upgrade: LayoutUpgrade) {
         self.shared.layout_upgrade.replace(Some(upgrade));
     }

@@ -23,14 +23,14 @@ const PLAN: JournalPlan = JournalPlan {
     epoch: 1,
 };
 
-fn open_journal(machine: &Machine) {
+pub(crate) fn open_journal(machine: &Machine) {
     let storage = machine.storage.clone();
     let report = machine.run(async move { storage.open_journal(0, &PLAN).await });
     assert!(!report.unwrap().is_damaged);
 }
 
 /// A log that uses a journal.
-fn open_journaled_log(machine: &Machine) -> Log<MemoryDisk> {
+pub(crate) fn open_journaled_log(machine: &Machine) -> Log<MemoryDisk> {
     open_journal(machine);
     let (log, _) = machine.open();
     let task_log = log.clone();
@@ -40,8 +40,15 @@ fn open_journaled_log(machine: &Machine) -> Log<MemoryDisk> {
     log
 }
 
+/// Like [`open_journaled_log`], for a log that has left the initial generation.
+fn open_with_recorded_generation(machine: &Machine) -> Log<MemoryDisk> {
+    // A log that is opened again while the journal is open starts a new generation.
+    drop(open_journaled_log(machine));
+    machine.open().0
+}
+
 /// Appends ten records that only the journal makes durable.
-fn journal(machine: &Machine, log: &Log<MemoryDisk>) {
+pub(crate) fn journal(machine: &Machine, log: &Log<MemoryDisk>) {
     append(log, log.accepted_end().0);
     assert!(log.join_journal());
     write_journal(machine);
@@ -53,7 +60,7 @@ fn write_journal(machine: &Machine) {
 }
 
 /// Restarts the machine after a power loss.
-fn after_crash(machine: &Machine, seed: u64) -> Machine {
+pub(crate) fn after_crash(machine: &Machine, seed: u64) -> Machine {
     machine.tasks.kill_all();
     let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(seed));
     let settings = (*machine.settings).clone();
@@ -61,7 +68,7 @@ fn after_crash(machine: &Machine, seed: u64) -> Machine {
 }
 
 /// Restarts after a power loss and opens the journal and the log.
-fn recovered(machine: &Machine, seed: u64) -> (Machine, Log<MemoryDisk>) {
+pub(crate) fn recovered(machine: &Machine, seed: u64) -> (Machine, Log<MemoryDisk>) {
     let machine = after_crash(machine, seed);
     open_journal(&machine);
     let (log, _) = machine.open();
@@ -209,7 +216,7 @@ fn another_brokers_journal_is_not_replayed() {
 #[test]
 fn a_log_with_an_unknown_generation_is_not_shortened() {
     let machine = Machine::new(5, small());
-    let log = open_journaled_log(&machine);
+    let log = open_with_recorded_generation(&machine);
     journal(&machine, &log);
     let machine = after_crash(&machine, 6);
     let start = PathBuf::from(format!("/data/logs/{ID}/log-start"));
@@ -253,7 +260,7 @@ const OTHER: LogId = LogId {
     ..ID
 };
 
-fn drain(machine: &Machine) -> JournalDrainReport {
+pub(crate) fn drain(machine: &Machine) -> JournalDrainReport {
     let storage = machine.storage.clone();
     let drained = machine.run(async move { storage.drain_journal(0, now()).await });
     drained.unwrap()
@@ -338,7 +345,7 @@ fn a_crash_during_a_drain_loses_nothing() {
 #[test]
 fn draining_does_not_recreate_a_removed_log() {
     let machine = Machine::new(13, small());
-    let log = open_journaled_log(&machine);
+    let log = open_with_recorded_generation(&machine);
     journal(&machine, &log);
     let machine = after_crash(&machine, 14);
     let disk = machine.disk.clone();

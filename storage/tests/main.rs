@@ -5,6 +5,7 @@ mod compaction;
 mod crash;
 mod damage;
 mod disk_contract;
+mod generations;
 mod history;
 mod journal;
 mod last_block;

@@ -285,7 +285,8 @@ fn a_hold_is_stored_only_after_its_layout_upgrade_and_never_prevents_deletion() 
         let (mut machine, log) = filled(eager());
         machine
             .storage
-            .set_layout_upgrade(std::rc::Rc::new(move |is_suspended| {
+            .set_layout_upgrade(std::rc::Rc::new(move |feature| {
+                let is_suspended = feature == millrace_storage::LayoutFeature::EvictionSuspension;
                 Box::pin(std::future::ready(match is_suspended && !can_upgrade {
                     true => Err(std::io::Error::other("the disk is full")),
                     false => Ok(()),

@@ -10,6 +10,7 @@ use super::shared::JournalStats;
 use super::submit::{StagedRuns, SubmittedRun};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::log::LogShared;
+use crate::log::generation::INITIAL_GENERATION;
 use crate::storage::Shared;
 use crate::sync::{Mutex, MutexGuard, across};
 use crate::watch::{Gate, Watch};
@@ -65,6 +66,9 @@ pub(crate) struct Journal<D: Disk> {
     pub(super) core: Arc<Core>,
     /// The progress of this shard's logs.
     logs: RefCell<BTreeMap<LogId, Arc<LogProgress>>>,
+    /// The deleted logs that had runs of the initial generation, each with the serial of a write
+    /// that overwrites those runs at the latest.
+    deleted: RefCell<BTreeMap<LogId, u64>>,
     /// The logs with frames to submit.
     pub(super) waiting: RefCell<VecDeque<Weak<LogShared<D>>>>,
     pub(super) joined: Rc<Watch>,
@@ -162,6 +166,7 @@ impl<D: Disk> Journal<D> {
             file,
             core,
             logs,
+            deleted: RefCell::default(),
             waiting: RefCell::default(),
             joined: Rc::default(),
             has_rejected: Cell::default(),
@@ -241,7 +246,45 @@ impl<D: Disk> Journal<D> {
     /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(crate) fn forget(&self, id: LogId) {
         self.core.queue().pending.forget(id);
-        self.logs.borrow_mut().remove(&id);
+        let progress = self.logs.borrow_mut().remove(&id);
+        if progress.is_some_and(|it| it.has_initial_runs()) {
+            let (mut deleted, durable) = (
+                self.deleted.borrow_mut(),
+                self.core.commit.progress().durable,
+            );
+            if deleted.len().is_power_of_two() {
+                deleted.retain(|_, overwritten_by| *overwritten_by > durable);
+            }
+            // Each write takes at least a block, and the runs may still be queued.
+            deleted.insert(id, durable + 2 * u64::from(self.core.label.shape.blocks()));
+        }
+    }
+
+    /// Whether the log has been opened or has runs, and was not deleted afterwards.
+    pub(crate) fn knows(&self, id: LogId) -> bool {
+        self.logs.borrow().contains_key(&id)
+    }
+
+    /// Whether the file may hold runs of the initial generation with this ID, needed or not.
+    pub(crate) fn had_initial_runs(&self, id: LogId) -> bool {
+        let logs = self.logs.borrow();
+        logs.get(&id).is_some_and(|it| it.has_initial_runs())
+            || self.deleted.borrow().contains_key(&id)
+    }
+
+    /// Whether the log's latest use of the journal was in the initial generation.
+    pub(crate) fn is_initial(&self, id: LogId) -> bool {
+        self.logs
+            .borrow()
+            .get(&id)
+            .is_some_and(|it| it.is_initial())
+            || self.last_generation(id) == Some(INITIAL_GENERATION)
+    }
+
+    /// Returns the lowest offset among the log's runs of the initial generation.
+    pub(crate) fn first_initial_offset(&self, id: LogId) -> Option<Offset> {
+        let runs = self.runs_of(id, INITIAL_GENERATION);
+        runs.first().map(|it| it.run.base)
     }
 
     /// Returns the last generation of a log that has runs and has not been opened yet.

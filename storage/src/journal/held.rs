@@ -9,6 +9,7 @@
 use super::codec::{HEADER_LEN, JournalRun, Shape};
 use super::reader::{LocatedRun, RecoveredWrite};
 use crate::disk::BLOCK_LEN;
+use crate::log::generation::INITIAL_GENERATION;
 use crate::planted::{Planted, is_planted};
 use millrace_model::{LogId, Offset};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -31,6 +32,8 @@ pub(crate) struct LogProgress {
     generation: AtomicU64,
     in_log: AtomicU64,
     is_stuck: AtomicBool,
+    /// Whether any run of the initial generation was recovered or submitted.
+    has_initial_runs: AtomicBool,
     /// The number of tasks that are reading the log's runs in place.
     readers: AtomicU32,
     /// See [`PendingRuns::is_due`].
@@ -69,6 +72,9 @@ impl LogProgress {
             },
             len,
         ) = (located_run.run, located_run.len() as u32);
+        if generation == INITIAL_GENERATION && !self.has_initial_runs() {
+            self.has_initial_runs.store(true, SeqCst);
+        }
         self.runs().push(RunSize {
             generation,
             len,
@@ -84,6 +90,15 @@ impl LogProgress {
     /// Whether the log was opened since the journal was.
     pub(super) fn was_opened(&self) -> bool {
         self.generation.load(SeqCst) != UNOPENED
+    }
+
+    /// Whether the log is or was last open in the initial generation.
+    pub(super) fn is_initial(&self) -> bool {
+        self.generation.load(SeqCst) == u64::from(INITIAL_GENERATION)
+    }
+
+    pub(super) fn has_initial_runs(&self) -> bool {
+        self.has_initial_runs.load(SeqCst)
     }
 
     fn needs(&self, generation: u32, next: Offset) -> bool {
@@ -171,6 +186,7 @@ impl PendingRuns {
                 generation: AtomicU64::new(UNOPENED),
                 in_log: AtomicU64::new(0),
                 is_stuck: AtomicBool::new(true),
+                has_initial_runs: AtomicBool::new(false),
                 readers: AtomicU32::new(0),
                 runs: Mutex::default(),
                 is_due: Arc::clone(&self.is_due),

@@ -9,7 +9,7 @@ use crate::log::Log;
 use crate::planted::{Planted, is_planted};
 use crate::storage::{Shared, Storage};
 use crate::{ChangeError, Latch, OpenError};
-use millrace_model::{LeaderEpoch, LogId, Timestamp, TopicSettings};
+use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
 use std::rc::Rc;
 
 /// Journal statistics. Counters start when the journal is opened. In a shared journal, they and
@@ -40,8 +40,12 @@ pub struct JournalDrainReport {
     /// The number of logs whose journal records are now in their own files. A log with missing
     /// records before them is damaged at that point from now on.
     pub logs: usize,
-    /// Logs without a directory. They were deleted, so their records are dropped.
+    /// Logs without a directory that the journal cannot recreate. They were deleted, so their
+    /// records are dropped.
     pub deleted: Vec<LogId>,
+    /// Logs without a directory whose records were all in the journal. They exist again, and the
+    /// caller removes those that it knows to be deleted.
+    pub recreated: Vec<LogId>,
     /// Logs whose own files are damaged or misplaced, so that nothing can be appended. The journal keeps their
     /// records, which become void if the damage is repaired without it.
     pub damaged: Vec<LogId>,
@@ -195,6 +199,10 @@ impl<D: Disk> Storage<D> {
         for id in journal.logs() {
             match drain_log(&temporary, id, now).await? {
                 DrainOutcome::Complete => drain_report.logs += 1,
+                DrainOutcome::Recreated => {
+                    drain_report.recreated.push(id);
+                    drain_report.logs += 1;
+                }
                 DrainOutcome::Gap => {
                     journal.forget(id);
                     drain_report.logs += 1;
@@ -212,6 +220,12 @@ impl<D: Disk> Storage<D> {
         Ok(drain_report)
     }
 
+    /// Records that the directory has another journal, which could not be drained. New logs then
+    /// record a generation, because the runs in that file are unknown.
+    pub fn record_undrained_journal(&self) {
+        self.shared.has_undrained_journal.set(true);
+    }
+
     /// Removes the [drained](Storage::drain_journal) journal `name`, if it exists.
     ///
     /// # Errors
@@ -224,6 +238,7 @@ impl<D: Disk> Storage<D> {
 /// The outcome of draining one log's runs from a journal.
 enum DrainOutcome {
     Complete,
+    Recreated,
     /// All runs were written, after a range of missing records.
     Gap,
     Deleted,
@@ -236,12 +251,15 @@ async fn drain_log<D: Disk>(
     id: LogId,
     now: Timestamp,
 ) -> Result<DrainOutcome, ChangeError> {
-    let entries = match storage.disk.list(&log_dir(&storage.root, id)).await {
-        Err(error) if error.is_not_found() && !is_planted(Planted::JournalMakesLogs) => {
-            return Ok(DrainOutcome::Deleted);
-        }
-        Err(error) if error.is_not_found() => Vec::new(),
-        listed => listed?,
+    let is_whole =
+        |it: Rc<Journal<D>>| it.is_initial(id) && it.first_initial_offset(id) == Some(Offset::ZERO);
+    let (entries, outcome) = match storage.disk.list(&log_dir(&storage.root, id)).await {
+        Err(error) if !error.is_not_found() => return Err(error.into()),
+        // Some file systems can lose a folder that has never had a file.
+        Err(_) if storage.journal().is_some_and(is_whole) => (Vec::new(), DrainOutcome::Recreated),
+        Err(_) if is_planted(Planted::JournalMakesLogs) => (Vec::new(), DrainOutcome::Complete),
+        Err(_) => return Ok(DrainOutcome::Deleted),
+        Ok(entries) => (entries, DrainOutcome::Complete),
     };
     let has_generation = entries.iter().any(|it| it.name == START_FILE);
     if !has_generation && !storage.find_elsewhere(id).await?.is_empty() {
@@ -267,9 +285,13 @@ async fn drain_log<D: Disk>(
     let result = log.confirm_last_write().await;
     match log.latch_reason() {
         Some(Latch::Damaged { .. }) => match log.preserve_gap().await? {
+            true if matches!(outcome, DrainOutcome::Recreated) => {
+                storage.journal().inspect(|it| it.forget(id));
+                Ok(outcome)
+            }
             true => Ok(DrainOutcome::Gap),
             false => Ok(DrainOutcome::Damaged),
         },
-        _ => result.map(|()| DrainOutcome::Complete),
+        _ => result.map(|()| outcome),
     }
 }

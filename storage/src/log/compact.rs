@@ -22,6 +22,7 @@ use crate::producers;
 use crate::segment::{Segment, SegmentEndState, Stage};
 use crate::watch::{GateGuard, yield_now};
 use millrace_model::{Compression, Frame, FrameFilter, Offset, Timestamp};
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// The pass yields after processing this many bytes of frames.
@@ -318,6 +319,7 @@ impl<D: Disk> Log<D> {
         let file = self.open_version(self.key_of(segment)).await?;
         let file = file.ok_or(EarlyExit::Interrupted)?;
         Ok(SegmentCursor::new(
+            Rc::clone(&self.shared.storage),
             file,
             self.shared.id.checksum_seed(),
             segment,

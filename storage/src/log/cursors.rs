@@ -5,6 +5,7 @@
 
 use super::Log;
 use super::load::{BlockRange, append_frame};
+use crate::IoClass;
 use crate::cache::Stretch;
 use crate::disk::{BLOCK_LEN, Disk, File as _};
 use crate::files::SegmentKey;
@@ -136,6 +137,7 @@ impl<D: Disk> Log<D> {
                     let needed_end = needed_end.plus(2 * FRAME_HEADER_LEN).min(end);
                     let read_at = start.plus(bytes.len());
                     let len = needed_end.block_ceil().since(read_at);
+                    let _permit = storage.scheduler.admit(IoClass::of_reads(), len).await;
                     let page = file.read_at(read_at.0, len).await.ok()?;
                     if page.as_ref().len() < len.min(end.since(read_at)) {
                         return None;

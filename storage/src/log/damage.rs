@@ -118,7 +118,7 @@ impl<D: Disk> Log<D> {
             }
             .await;
         }
-        if result.is_ok() && !self.is_latched() && self.generation() != 0 {
+        if result.is_ok() && !self.is_latched() {
             // Invalidate the log's runs in any journal, because they do not continue the repaired
             // log.
             let end = self.accepted_end();

@@ -4,6 +4,7 @@
 
 use super::maintain::MaintenanceScope;
 use super::{Log, MaintenanceReport};
+use crate::LayoutFeature;
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
 use crate::planted::{Planted, is_planted};
 use crate::retention::{self, ExpiredSegments};
@@ -59,7 +60,7 @@ impl<D: Disk> Log<D> {
         self.check_writable()?;
         self.shared
             .storage
-            .upgrade_layout(self.is_eviction_suspended())
+            .upgrade_layout(LayoutFeature::of_tiered_log(self.is_eviction_suspended()))
             .await?;
         self.advance_starts(self.log_start(), 0).await?;
         Ok(())
@@ -255,7 +256,9 @@ impl<D: Disk> Log<D> {
         let stored = self.shared.state.borrow().tiering.stored;
         let is_stored = stored.is_some();
         if let Some(tier) = file.tier.as_mut().filter(|it| it.is_suspended)
-            && let Err(error) = storage.upgrade_layout(true).await
+            && let Err(error) = storage
+                .upgrade_layout(LayoutFeature::EvictionSuspension)
+                .await
         {
             // Retention must still free a full disk. A later maintenance stores the suspension.
             tracing::warn!(log = %self.name(), %error, "could not record that eviction is suspended");

@@ -20,7 +20,6 @@ use crate::layout::segment_name;
 use crate::lost_file::LostRange;
 use crate::planted::{Planted, is_planted};
 use crate::replica_run::{ReplicaError, ReplicaRun};
-use crate::start_file::StartFile;
 use crate::tail::TailPage;
 use crate::{ChangeError, Latch};
 use bytes::Bytes;
@@ -32,57 +31,6 @@ use std::sync::Arc;
 const HEADERS_LEN: usize = 2 * FRAME_HEADER_LEN;
 
 impl<D: Disk> Log<D> {
-    /// Enables the log to [join](Log::join_journal) its storage's journal. The change is durable on
-    /// return. Does nothing if there is no journal or the log is already enabled.
-    ///
-    /// # Errors
-    /// [`ChangeError`] if the log is read-only or the disk failed. The log continues without the
-    /// journal.
-    pub async fn use_journal(&self) -> Result<(), ChangeError> {
-        let _guard = self.shared.changes_gate.enter().await;
-        self.check_writable()?;
-        let Some(journal) = self.shared.storage.journal() else {
-            return Ok(());
-        };
-        let generation = self.generation();
-        if generation != 0 {
-            let mut state = self.shared.state.borrow_mut();
-            if state.journal_progress.is_none() {
-                // The journal was created after the log was opened, so it has no runs of this log.
-                let in_log = state.appender.in_log();
-                state.journal_progress =
-                    Some(journal.mark_opened(self.shared.id, generation, in_log));
-            }
-            return Ok(());
-        }
-        let generation = match is_planted(Planted::JournalGenerationRepeats) {
-            true => 1,
-            false => fastrand::u32(1..),
-        };
-        self.begin_generation(generation).await?;
-        Ok(())
-    }
-
-    /// Durably starts a new generation of the log, which invalidates the journal's runs from
-    /// earlier generations.
-    async fn begin_generation(&self, generation: u32) -> Result<(), DiskError> {
-        let file = StartFile {
-            generation,
-            ..self.shared.state.borrow().start_file()
-        };
-        let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
-        storage
-            .replace_start_file(&self.shared.dir, seed, &file)
-            .await?;
-        let mut state = self.shared.state.borrow_mut();
-        state.generation = generation;
-        let journal = self.shared.storage.journal();
-        let in_log = state.appender.in_log();
-        state.journal_progress =
-            journal.map(|journal| journal.mark_opened(self.shared.id, generation, in_log));
-        Ok(())
-    }
-
     /// Queues the non-durable frames for the journal's next write, which the caller must then start
     /// with [`Storage::write_journal`](crate::Storage::write_journal). Returns `false` if the log
     /// must write them itself. That can also become necessary later, in which case [`Log::changed`]
@@ -273,28 +221,6 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Takes the generation from the journal if the log-start file is missing or damaged. Without
-    /// truncations, the runs of the last generation cannot contradict the log.
-    pub(super) async fn adopt_generation(
-        &self,
-        declared_start: Option<Offset>,
-    ) -> Result<(), DiskError> {
-        let (storage, id) = (&self.shared.storage, self.shared.id);
-        let journal = storage.journal().filter(|_| self.generation() == 0);
-        let Some(generation) = journal.and_then(|it| it.last_generation(id)) else {
-            return Ok(());
-        };
-        tracing::warn!(log = %id, "log-start is missing or damaged; replaying the log's latest journal records");
-        let mut file = self.shared.state.borrow().start_file();
-        (file.generation, file.log_start) = (generation, declared_start.unwrap_or(file.log_start));
-        storage
-            .replace_start_file(&self.shared.dir, id.checksum_seed(), &file)
-            .await?;
-        let mut state = self.shared.state.borrow_mut();
-        (state.generation, state.has_lost_generation) = (generation, false);
-        Ok(())
-    }
-
     /// Records the offsets from the log end up to `end` as lost, so that they are not used again.
     /// The log must not be in use yet.
     ///
@@ -358,13 +284,6 @@ impl<D: Disk> Log<D> {
         let memory = self.shared.storage.disk.memory_of(&page);
         self.add_to_tail_cache(&page, memory, Run { range, base, next });
         Ok(())
-    }
-
-    /// Flushes the log so that the journal is no longer needed, then starts a new generation. The
-    /// caller must hold the device gate.
-    pub(super) async fn begin_next_generation(&self) -> Result<(), DiskError> {
-        self.write_all().await?;
-        self.begin_generation(self.next_generation()).await
     }
 
     /// Makes all frames durable in the log's files. The caller must hold the device gate.

@@ -3,7 +3,6 @@
 
 use super::Log;
 use super::unreadable::PartialRead;
-use crate::ReadError;
 use crate::cache::{BlockKey, LoadOrWait, Stretch};
 use crate::disk::Disk;
 use crate::files::SegmentKey;
@@ -13,6 +12,7 @@ use crate::index::{BlockSpan, Index};
 use crate::position::Position;
 use crate::scan::{FrameSummary, Item, Scanner, Step, Stop};
 use crate::segment::{Segment, Stage};
+use crate::{IoClass, ReadError};
 use millrace_model::{FRAME_ALIGN, Offset};
 use std::cell::Cell;
 use std::fmt::Display;
@@ -180,14 +180,15 @@ impl<D: Disk> Log<D> {
     ) -> Result<Option<Stretch<D>>, ReadError> {
         let (base, span) = (block_range.key.segment.base, block_range.span);
         let at = span.start.block_floor();
+        let len = span.end.block_ceil().since(at);
+        let scheduler = &self.shared.storage.scheduler;
+        let permit = scheduler.admit(IoClass::of_reads(), len).await;
         let Some(file) = self.open_version(block_range.key.segment).await? else {
             return Ok(None);
         };
-        let PartialRead { page, error } = self
-            .shared
-            .storage
-            .read_partial(&file, at.0, span.end.block_ceil().since(at))
-            .await?;
+        let PartialRead { page, error } =
+            self.shared.storage.read_partial(&file, at.0, len).await?;
+        drop(permit);
         let runs = self.check_blocks(page.as_ref(), at, span);
         if runs.is_err() && self.was_truncated(block_range.key.segment).await {
             return Ok(None);

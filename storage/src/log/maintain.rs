@@ -90,7 +90,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Whether a segment was sealed since the last maintenance while the log exceeded its retention
-    /// limits. A broker that is short of space can then run retention early, so that the next
+    /// limits. The broker can then run retention early, so that the next
     /// segment reuses a deleted file.
     #[must_use]
     pub fn exceeds_retention_size(&self) -> bool {

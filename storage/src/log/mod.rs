@@ -53,6 +53,7 @@ mod copy;
 mod cursors;
 mod damage;
 mod evict;
+pub(crate) mod generation;
 mod handles;
 mod hole;
 mod journal;
@@ -87,6 +88,7 @@ mod walk;
 mod write;
 
 use crate::disk::Disk;
+use crate::journal::Journal;
 use crate::layout::{log_dir, segment_name};
 use crate::producers::ActiveProducer;
 use crate::retention::DeletionCause;
@@ -99,6 +101,7 @@ pub use backlog::Backlog;
 use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
 pub use copy::{CopyRequest, CopyResult};
+use generation::INITIAL_GENERATION;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 use producer_input::{ProducerInput, TransactionMode};
 pub use read::Block;
@@ -284,22 +287,24 @@ impl<D: Disk> Log<D> {
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
+        Box::pin(storage.separate_from_predecessor(id)).await?;
         let (recovered, report) =
             recover::recover(storage, (id, &dir), now, settings.tiers(), None).await?;
-        let has_journal_runs = || {
-            storage
-                .journal()
-                .is_some_and(|it| it.last_generation(id).is_some())
+        let written = recovered.appender.written().offset;
+        let lacks_files = |journal: Rc<Journal<D>>| match recovered.generation {
+            0 => journal.last_generation(id).is_some(),
+            INITIAL_GENERATION => {
+                written == Offset::ZERO && journal.first_initial_offset(id) > Some(written)
+            }
+            _ => false,
         };
-        if replica_count == ReplicaCount::Single && recovered.generation == 0 && has_journal_runs()
-        {
-            // The log has lost its log-start file, perhaps with its whole folder.
+        if replica_count == ReplicaCount::Single && storage.journal().is_some_and(lacks_files) {
+            // The log has lost its log-start file or its segments, perhaps with its whole folder.
             let elsewhere = Box::pin(storage.find_elsewhere(id)).await?;
             if !elsewhere.is_empty() {
                 return Err(OpenError::Misplaced(elsewhere));
             }
         }
-        let written = recovered.appender.written().offset;
         let declared_start = recovered.declared_start;
         let state = State::new(seed, epoch, settings, storage, recovered, now);
         let shared = LogShared {

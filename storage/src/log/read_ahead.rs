@@ -2,6 +2,7 @@
 
 use super::Log;
 use super::load::{BlockRange, STRETCH_LEN};
+use crate::IoClass;
 use crate::cache::{LoadClaim, LoadOrWait, ReadAheadReservation};
 use crate::disk::Disk;
 use crate::storage::Spawner;
@@ -50,7 +51,7 @@ impl<D: Disk> Log<D> {
                 };
                 let log = self.clone();
                 let load = async move { log.load_ahead(block_range, reservation, claim).await };
-                spawner(Box::pin(load));
+                spawner(Box::pin(IoClass::of_reads().for_reads(load)));
             }
             ahead += block_range.len();
             let Some(next_offset) = self.offset_after(&block_range) else {

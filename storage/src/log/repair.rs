@@ -2,6 +2,7 @@
 //! files.
 
 use super::unreadable::PartialRead;
+use crate::LayoutFeature;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::filler::Damage;
 use crate::layout::{NEW_START_FILE, START_FILE};
@@ -260,11 +261,11 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Runs the [`crate::LayoutUpgrade`], if there is one.
-    pub(crate) async fn upgrade_layout(&self, is_suspended: bool) -> Result<(), DiskError> {
+    pub(crate) async fn upgrade_layout(&self, feature: LayoutFeature) -> Result<(), DiskError> {
         let Some(upgrade) = self.layout_upgrade.borrow().clone() else {
             return Ok(());
         };
-        upgrade(is_suspended).await.map_err(|source| DiskError {
+        upgrade(feature).await.map_err(|source| DiskError {
             operation: "raise the layout version of",
             path: self.root.clone(),
             source,
@@ -281,7 +282,8 @@ impl<D: Disk> Shared<D> {
     ) -> Result<(), DiskError> {
         let new = dir.join(NEW_START_FILE);
         if let Some(tier) = content.tier {
-            self.upgrade_layout(tier.is_suspended).await?;
+            self.upgrade_layout(LayoutFeature::of_tiered_log(tier.is_suspended))
+                .await?;
         }
         match self.disk.remove_file(&new).await {
             Err(error) if !error.is_not_found() => return Err(error),

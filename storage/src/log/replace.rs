@@ -4,6 +4,7 @@
 use super::Log;
 use super::compact::{EarlyExit, PassState};
 use super::seal::SegmentEnd;
+use crate::IoClass;
 use crate::compaction::{CompactionResult, FrameCleaner, RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
 use crate::layout::clean_name;
@@ -112,13 +113,13 @@ impl<D: Disk> Log<D> {
                     break 'sources;
                 }
                 if let Some(blocks) = rewriter.take(WRITE_LEN) {
-                    self.write_blocks(file, blocks).await?;
+                    self.write_compacted(file, blocks).await?;
                 }
             }
             count += 1;
         }
         let (mut segment, blocks, removed) = rewriter.finish();
-        self.write_blocks(file, blocks).await?;
+        self.write_compacted(file, blocks).await?;
         let last = &sources[count - 1];
         assert!(
             segment.end == last.end,
@@ -137,6 +138,16 @@ impl<D: Disk> Log<D> {
         end.write(&self.shared.storage, file).await?;
         segment.stage = end.stage();
         Ok((count, segment, removed))
+    }
+
+    async fn write_compacted(
+        &self,
+        file: &D::File,
+        blocks: (Position, Vec<u8>),
+    ) -> Result<(), DiskError> {
+        let scheduler = &self.shared.storage.scheduler;
+        let _permit = scheduler.admit(IoClass::Compaction, blocks.1.len()).await;
+        self.write_blocks(file, blocks).await
     }
 
     pub(super) async fn write_blocks(

@@ -1,10 +1,10 @@
 //! Finds damage before a reader needs the data.
 
 use super::Log;
-use crate::ReadError;
 use crate::disk::Disk;
 use crate::files::SegmentKey;
 use crate::layout::segment_base;
+use crate::{IoClass, ReadError};
 use millrace_model::Offset;
 
 impl<D: Disk> Log<D> {
@@ -26,7 +26,7 @@ impl<D: Disk> Log<D> {
             return Ok((from < self.local_start()).then_some((from, 0)));
         };
         let blocks = self.extend_range(first, len);
-        Ok(match self.load(&blocks).await? {
+        Ok(match IoClass::Scrub.for_reads(self.load(&blocks)).await? {
             Some(stretch) => {
                 let end = stretch.runs.last().map(|run| run.next);
                 end.filter(|end| *end > from).map(|end| (end, blocks.len()))

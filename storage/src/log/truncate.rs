@@ -8,8 +8,8 @@ use super::Log;
 use super::recover::{RepairPlan, recover};
 use super::state::State;
 use super::tiers::Tiering;
+use crate::IoClass;
 use crate::disk::{Disk, DiskError};
-use crate::planted::{Planted, is_planted};
 use crate::producers::ProducerSnapshot;
 use crate::start_file::StartFile;
 use crate::{ChangeError, Latch, OpenError, ReadError};
@@ -182,7 +182,8 @@ impl<D: Disk> Log<D> {
     /// the cut. The result may be below `to` if compaction has merged frames.
     async fn frame_at(&self, to: Offset) -> Result<Offset, ChangeError> {
         let range = |state: &State<D>| state.local_start()..state.range_end();
-        match self.read_up_to(range, to, 1, Offset(u64::MAX)).await {
+        let read = self.read_up_to(range, to, 1, Offset(u64::MAX));
+        match IoClass::Urgent.for_reads(read).await {
             Ok(runs) => Ok(runs.first().map_or(to, |run| run.base)),
             Err(ReadError::Disk(error)) => Err(error.into()),
             Err(
@@ -191,21 +192,6 @@ impl<D: Disk> Log<D> {
                 | ReadError::Evicted { .. }
                 | ReadError::Remote(_),
             ) => Ok(to),
-        }
-    }
-
-    /// Returns the log's generation; see [`StartFile::generation`].
-    pub(super) fn generation(&self) -> u32 {
-        self.shared.state.borrow().generation
-    }
-
-    /// Returns the generation that starts with a truncation. It becomes durable with the intent,
-    /// and invalidates the log's runs in the journal. A log without a generation keeps 0.
-    pub(super) fn next_generation(&self) -> u32 {
-        match self.generation() {
-            0 => 0,
-            generation if is_planted(Planted::JournalOutlivesTruncation) => generation,
-            generation => generation.checked_add(1).unwrap_or(1),
         }
     }
 

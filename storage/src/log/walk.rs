@@ -1,18 +1,21 @@
 //! Reads the frames of a sealed segment sequentially, using large reads.
 
 use super::compact::EarlyExit;
+use crate::IoClass;
 use crate::disk::{Disk, File};
 use crate::position::Position;
 use crate::scan::{Item, Scanner, Step, Stop};
 use crate::segment::Segment;
+use crate::storage::Shared;
 use millrace_model::{FRAME_HEADER_LEN, Frame, Offset};
 use std::rc::Rc;
 
 /// The read size, large enough for full device throughput.
 const READ_LEN: u64 = 1 << 20;
 
-/// A cursor over a segment's frames.
+/// A cursor over a segment's frames, for compaction.
 pub(super) struct SegmentCursor<D: Disk> {
+    storage: Rc<Shared<D>>,
     file: Rc<D::File>,
     seed: u32,
     base: Offset,
@@ -26,8 +29,14 @@ pub(super) struct SegmentCursor<D: Disk> {
 
 impl<D: Disk> SegmentCursor<D> {
     /// Creates a cursor at the start of the segment.
-    pub(super) fn new(file: Rc<D::File>, seed: u32, segment: &Segment) -> Self {
+    pub(super) fn new(
+        storage: Rc<Shared<D>>,
+        file: Rc<D::File>,
+        seed: u32,
+        segment: &Segment,
+    ) -> Self {
         Self {
+            storage,
             file,
             seed,
             base: segment.base,
@@ -64,10 +73,10 @@ impl<D: Disk> SegmentCursor<D> {
 
     async fn read(&mut self) -> Result<(), EarlyExit> {
         let remaining = self.data_end.block_ceil().0 - self.read_to;
-        let page = self
-            .file
-            .read_at(self.read_to, remaining.min(READ_LEN) as usize);
-        let page = page.await?;
+        let len = remaining.min(READ_LEN) as usize;
+        let permit = self.storage.scheduler.admit(IoClass::Compaction, len).await;
+        let page = self.file.read_at(self.read_to, len).await?;
+        drop(permit);
         self.window.drain(..self.consumed);
         self.consumed = 0;
         self.window.extend_from_slice(page.as_ref());

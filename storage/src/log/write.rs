@@ -3,7 +3,6 @@
 
 use super::Log;
 use super::last_block::LastBlock;
-use crate::Latch;
 use crate::appender::Write;
 use crate::disk::{Disk, DiskError, File};
 use crate::files::AccessMode;
@@ -11,6 +10,7 @@ use crate::frames::Run;
 use crate::planted::{Planted, is_planted};
 use crate::tail::TailPage;
 use crate::watch::{GateGuard, either};
+use crate::{IoClass, Latch};
 use millrace_model::Offset;
 
 /// The maximum bytes between two syncs of a log that [writes in bulk](Log::set_bulk_writes). This
@@ -23,6 +23,15 @@ impl<D: Disk> Log<D> {
     /// everything that arrived during the previous one.
     pub fn set_bulk_writes(&self, in_bulk: bool) {
         self.shared.state.borrow_mut().writes_in_bulk = in_bulk;
+    }
+
+    /// Reports to the device's scheduler how long a producer or a leader has waited for this log to
+    /// make a batch durable.
+    #[cfg(feature = "files")]
+    pub fn record_device_wait(&self, wait: std::time::Duration) {
+        if self.write_access() == AccessMode::WriteEach {
+            self.shared.storage.scheduler.record_wait(wait);
+        }
     }
 
     /// Writes until nothing is pending, rolling segments as needed. A failed write latches the log.
@@ -79,10 +88,24 @@ impl<D: Disk> Log<D> {
     /// Performs at most `max` writes.
     pub(super) async fn drain_up_to(&self, max: usize, last_block: LastBlock) {
         for _ in 0..max {
+            let scheduler = &self.shared.storage.scheduler;
+            let is_catching_up = self.shared.state.borrow().writes_in_bulk;
+            let _permit = match is_catching_up && self.pending_bytes() > 0 {
+                true => {
+                    let len = self
+                        .pending_bytes()
+                        .min(self.shared.storage.limits.append_buffer_bytes);
+                    Box::pin(scheduler.admit(IoClass::CatchUp, len)).await
+                }
+                false => None,
+            };
             if self.must_park() {
                 self.park_writer().await;
             }
             let Some(write) = self.submit() else { break };
+            if !is_catching_up {
+                scheduler.record_written(write.page.as_ref().len());
+            }
             let written = match self.execute(&write, last_block).await {
                 Ok(()) => self.sync_if_needed().await,
                 Err(error) => Err(error),

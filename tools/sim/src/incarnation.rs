@@ -216,6 +216,9 @@ impl Incarnation {
                 return Ok(None);
             }
         };
+        if plan.ledger.borrow().is_being_removed() {
+            plan.ledger.replace(Ledger::new(plan.id));
+        }
         let subject = LogUnderTest {
             world: self.world.clone(),
             name: plan.name,
@@ -266,7 +269,9 @@ impl Incarnation {
             let removed = storage.remove_log(plan.id).await;
             removed.map_err(|error| Violation(format!("cannot remove a log: {error}")))?;
             plan.ledger.replace(Ledger::new(plan.id));
-            // A journal may now have runs of a log without a directory.
+            // A journal may now have runs of a log without a directory. Like a broker, the history
+            // remembers the removal until the log is created again.
+            plan.ledger.borrow_mut().begin_removal();
             return Ok(self.world.one_in(2));
         }
         Ok(true)

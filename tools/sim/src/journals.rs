@@ -134,10 +134,16 @@ impl Journals {
     async fn change_cores(&self, incarnation: &Incarnation, cores: u32) -> Result<bool, Violation> {
         let storage = incarnation.storage();
         let before = storage.directories().await;
-        let error = match self.drain(incarnation, &storage, cores).await {
+        let mut recreated = Vec::new();
+        let error = match self
+            .drain(incarnation, &storage, cores, &mut recreated)
+            .await
+        {
             Ok(true) => {
                 self.cores.set(cores);
                 let (before, after) = (before.ok(), storage.directories().await.ok());
+                let after = after
+                    .map(|it| Vec::from_iter(it.into_iter().filter(|id| !recreated.contains(id))));
                 let is_same = before.is_none() || after.is_none() || before == after;
                 ensure!(is_same, "the logs {before:?} became {after:?}");
                 return Ok(true);
@@ -168,6 +174,7 @@ impl Journals {
         incarnation: &Incarnation,
         storage: &MemoryStorage,
         cores: u32,
+        recreated: &mut Vec<LogId>,
     ) -> Result<bool, ChangeError> {
         let (names, mut is_empty) = (storage.journals().await?, true);
         for name in &names {
@@ -176,6 +183,7 @@ impl Journals {
                 .await?;
             trace!(incarnation.world, "journal {name}: {drained:?}");
             is_empty &= drained.damaged.is_empty();
+            recreated.extend(drained.recreated);
         }
         for name in names.into_iter().filter(|name| is_empty && *name >= cores) {
             storage.remove_journal(name).await?;

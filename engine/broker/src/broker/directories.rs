@@ -68,6 +68,7 @@ pub(super) fn assemble(inputs: &ShardInputs, disks: Vec<ShardDisk>) -> Vec<Direc
             queue,
             storage,
             journal: Arc::clone(journal),
+            scheduler: Arc::clone(&inputs.schedulers[all_parts.len()]),
         });
     }
     all_parts

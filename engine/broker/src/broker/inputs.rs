@@ -12,6 +12,7 @@ use millrace_operations::operations::share_sessions::ShareSessionCount;
 use millrace_shard::audit::AuditFile;
 use millrace_shard::clock::BrokerClock;
 use millrace_shard::partition::Journals;
+use millrace_shard::partition::device_schedulers;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::shard::access::SharedRules;
 use millrace_shard::shard::certificates::LoadedCertificates;
@@ -68,13 +69,14 @@ impl SharedShardInputs {
             .map(mesh::MeshEndpoint::inboxes)
             .unwrap_or_default();
         let mut roles = startup_roles(self.shards, self.controller.clone());
-        let throttle = Throttle::new(None, None);
+        let throttle = Throttle::new(None);
         apply_catch_up_limits(&throttle, &self.config);
         let throttle = Arc::new(throttle);
         let journals = self.directories.all().iter();
         let journals: Vec<_> = journals
             .map(|_| Journals::new(self.config.journal, self.shards))
             .collect();
+        let schedulers = device_schedulers(&self.directories, self.shards, &self.config);
         let clock = BrokerClock::default();
         let rules = Arc::<SharedRules>::default();
         let accounts = Arc::<Accounts>::default();
@@ -108,6 +110,7 @@ impl SharedShardInputs {
                 throttle: Arc::clone(&throttle),
                 directories: Arc::clone(&self.directories),
                 journals: journals.iter().map(|it| it.of(ShardId(id))).collect(),
+                schedulers: schedulers.clone(),
                 rules: Arc::clone(&rules),
                 accounts: Arc::clone(&accounts),
                 audit_file: Arc::clone(&self.audit_file),

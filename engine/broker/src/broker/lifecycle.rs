@@ -47,6 +47,7 @@ use millrace_shard::shard::mesh::MeshEndpoint;
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::services::Services;
 use millrace_shard::shard::{Shard, ShardParts, ShardRegistry, condition, restore_clock};
+use millrace_storage::DeviceScheduler;
 use millrace_storage::disk::ShardDisk;
 use millrace_tier::Bucket;
 
@@ -97,6 +98,8 @@ pub(crate) struct ShardInputs {
     pub(crate) directories: Arc<DirectorySet>,
     /// The shard's journal in each data directory.
     pub(crate) journals: Vec<Arc<JournalGroup>>,
+    /// The I/O scheduler of each data directory.
+    pub(crate) schedulers: Vec<Arc<DeviceScheduler>>,
     /// The access rules, shared by all shards.
     pub(crate) rules: Arc<SharedRules>,
     /// Client quota usage, shared by all shards.

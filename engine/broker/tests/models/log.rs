@@ -12,6 +12,10 @@ use millrace_model::{FRAME_HEADER_LEN, LogId, Offset};
 use crate::disk::{BLOCK_LEN, Disk};
 use crate::journal::{JournalRun, LogProgress};
 
+pub(crate) mod generation {
+    pub(crate) const INITIAL_GENERATION: u32 = 1;
+}
+
 #[derive(Clone)]
 pub(crate) struct Shared<D> {
     pub(crate) disk: D,

@@ -7,6 +7,7 @@
 //! | `sync` | atomics, locks, threads and the event descriptor, by loom's |
 //! | `channels` | `flume` and `futures-channel`, by the same channels with each operation as one step of loom |
 //! | `shard_runtime` | the runtime of a shard, by a loop that sleeps until its doorbell rings: a lost wake-up is a deadlock |
+//! | `scheduler` | the clock and the timers of the I/O scheduler, by ones that never advance |
 //! | `log` | the logs and the storage around a journal, by logs that check each acknowledgement |
 //!
 //! The real `shard_runtime.rs` is confined to its thread, except for the doorbell and the pool that it holds.
@@ -30,6 +31,9 @@ extern crate self as millrace_runtime;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../base/runtime/src/affinity.rs"]
 mod affinity;
+#[allow(unused, reason = "the models use a part")]
+#[path = "../../../../storage/src/scheduler/class.rs"]
+mod io_class;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../../storage/src/planted.rs"]
 mod planted;
@@ -84,6 +88,7 @@ mod channels;
 mod journal;
 mod log;
 mod models;
+mod scheduler;
 mod shard_runtime;
 mod sync;
 
@@ -94,6 +99,7 @@ use doorbell::across;
 use log as storage;
 use loom::sync::atomic::AtomicU64;
 use millrace_storage::disk;
+use scheduler::{Sleep, now};
 use sync::{Mutex, MutexGuard};
 
 struct Shard;

@@ -17,6 +17,7 @@ use crate::change_list::{ChangeList, Inspected};
 use crate::commit::GroupCommit;
 use crate::countdown::Countdown;
 use crate::doorbell::Doorbell;
+use crate::io_class::IoClass;
 use crate::journal::Scenario;
 use crate::lent::Lender;
 use crate::local_page::share;
@@ -28,7 +29,7 @@ use crate::shard_runtime::{run, wait_for_doorbell};
 use crate::sync::TIMEOUTS;
 use crate::sync::thread::spawn;
 use crate::writers::DirectWriters;
-use crate::{Mutex, Receiver, Shard, across};
+use crate::{Mutex, Receiver, Shard, across, scheduler};
 
 macro_rules! named {
     ($($model:ident,)*) => { &[$((stringify!($model), $model)),*] };
@@ -45,6 +46,7 @@ pub(crate) const ALL: &[(&str, fn())] = named![
     backlog_loses_no_file_to_a_thread_that_ends,
     backlog_of_a_hung_disk_does_not_affect_another,
     direct_writers_report_only_consistent_busy_times,
+    scheduler_passes_its_window_on_after_completions_and_cancellations,
     pool_runs_jobs_concurrently,
     pool_loses_no_job_to_a_thread_that_times_out,
     pool_finishes_its_jobs_when_dropped,
@@ -219,6 +221,24 @@ fn backlog_of_a_hung_disk_does_not_affect_another() {
 }
 
 /// The second job must get a thread while the first blocks, even if both see the same idle thread.
+fn scheduler_passes_its_window_on_after_completions_and_cancellations() {
+    let (device, is_taken) = (scheduler::device(2), Arc::new(AtomicBool::new(false)));
+    for shard in 0..2 {
+        let (device, is_taken) = (Arc::clone(&device), Arc::clone(&is_taken));
+        spawn(move || {
+            run(async {
+                let handle = scheduler::handle(device, shard);
+                let admit = || across(handle.admit(IoClass::Read, scheduler::LARGE));
+                cancel(admit()).await;
+                let permit = admit().await;
+                assert!(!is_taken.swap(true, AcqRel), "two reads share the window");
+                is_taken.swap(false, AcqRel);
+                drop(permit);
+            });
+        });
+    }
+}
+
 fn pool_runs_jobs_concurrently() {
     let pool = Pool::new(2);
     run_and_wait(&pool);

@@ -15,6 +15,7 @@ use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
 use millrace_shard::shard::Shard;
 use millrace_shard::trace::Reception;
+use millrace_storage::IoClass;
 
 use super::checkpoint::{Checkpoints, min_bytes};
 use super::coordinator::Coordinator;
@@ -149,7 +150,8 @@ async fn replay(
     let mut time_slice = TimeSlice::default();
     let mut next = log.log_start();
     while next < log.readable_end() {
-        let runs = log.read(next, READ_LEN, log.readable_end()).await;
+        let read = log.read(next, READ_LEN, log.readable_end());
+        let runs = IoClass::Urgent.for_reads(read).await;
         let runs = runs.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
         for run in &runs {
             let mut bytes = run.as_bytes();

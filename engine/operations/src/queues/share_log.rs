@@ -19,6 +19,7 @@ use millrace_shard::metrics::Counter;
 use millrace_shard::notice::Notify;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
+use millrace_storage::IoClass;
 
 use super::{Backoff, Queue, not_leader};
 use crate::log_io::{advance_log_start, append, refresh_offsets, wait_until_committed};
@@ -102,7 +103,8 @@ async fn replay(companion: &Partition) -> Result<ShareState, Rejection> {
     let (mut next, end) = (log.log_start(), log.accepted_end());
     let (mut scratch, mut time_slice) = (Decompressor::new(), TimeSlice::default());
     while next < end {
-        let runs = log.read(next, CHUNK_LEN, end).await.map_err(|error| {
+        let read = IoClass::Urgent.for_reads(log.read(next, CHUNK_LEN, end));
+        let runs = read.await.map_err(|error| {
             companion.read_failed(&error);
             unreadable(companion, error)
         })?;

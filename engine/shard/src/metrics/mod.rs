@@ -16,6 +16,7 @@ pub mod attribution;
 mod broker;
 mod exposition;
 mod groups;
+mod io;
 mod process;
 mod prometheus;
 mod series;
@@ -34,11 +35,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use io::IoWaits;
 use millrace_latency::Counts;
 pub use millrace_latency::attribution::Event;
 pub use millrace_latency::history::Traffic;
 use millrace_model::{ErrorCode, ShardId, TopicId};
 use millrace_net::pauses::PauseTotals;
+use millrace_storage::IoClass;
 
 use attribution::Attribution;
 pub use attribution::SourceRef;
@@ -87,6 +90,7 @@ struct Inner {
     stages: StageRecorder,
     topics: TopicTotals,
     slow: SlowBatches,
+    io: RefCell<IoWaits>,
     attribution: Attribution,
 }
 
@@ -104,11 +108,16 @@ impl ShardMetrics {
             stages: StageRecorder::new(),
             topics: TopicTotals::default(),
             slow: SlowBatches::default(),
+            io: RefCell::default(),
             attribution: Attribution::default(),
         };
         Self {
             inner: Rc::new(inner),
         }
+    }
+
+    pub(crate) fn shard(&self) -> ShardId {
+        self.inner.shard
     }
 
     /// Adds one to a counter.
@@ -126,6 +135,11 @@ impl ShardMetrics {
     pub fn raise_to(&self, counter: Counter, total: u64) {
         let cell = &self.inner.counters[counter as usize];
         cell.set(cell.get().max(total));
+    }
+
+    /// Records that a background operation of `len` bytes starts after it has waited for its turn.
+    pub(crate) fn record_io(&self, class: IoClass, len: usize, wait: std::time::Duration) {
+        self.inner.io.borrow_mut().record(class, len, wait);
     }
 
     /// Sets a gauge.
@@ -309,6 +323,7 @@ impl ShardMetrics {
             logins: self.inner.logins.borrow().clone(),
             denied_operations: self.inner.denied_operations.borrow().clone(),
             stages: self.inner.stages.all(),
+            io: self.inner.io.borrow().clone(),
             topics: Vec::new(),
             pauses: PauseTotals::default(),
         }
@@ -335,6 +350,7 @@ pub struct ShardSnapshot {
     logins: Vec<((&'static str, bool), u64)>,
     denied_operations: Vec<(&'static str, u64)>,
     stages: [Latency; Stage::COUNT],
+    io: IoWaits,
     /// The traffic by topic name. It is filled in by the shard, which knows the names.
     pub topics: Vec<(Arc<str>, Traffic)>,
     /// The pauses, which the shard also fills in.

@@ -12,7 +12,7 @@ use super::broker::{self, BrokerReport};
 use super::exposition::{Family, Kind, Page};
 use super::groups::{self, GroupsReport};
 use super::transactions::{self, TransactionsReport};
-use super::{Counter, Exposition, Gauge, Latency, ShardSnapshot, Stage, Unit, topics};
+use super::{Counter, Exposition, Gauge, Latency, ShardSnapshot, Stage, Unit, io, topics};
 
 /// Upper bounds of the buckets in nanoseconds: 1, 2, 5 in each decade, from 1 us (below a
 /// memory copy) to 10 s (above any healthy wait).
@@ -65,6 +65,7 @@ impl Report<'_> {
         logins(&mut page, self.shards);
         pauses(&mut page, self.shards);
         stages(&mut page, self.shards);
+        io::render(&mut page, self.shards);
         topics::render(&mut page, self.shards);
         broker::render(&mut page, self.broker, self.shards);
         groups::render(&mut page, self.groups);
@@ -196,7 +197,7 @@ fn stages(page: &mut Page, shards: &[ShardSnapshot]) {
     }
 }
 
-fn histogram(family: &mut Family<'_>, labels: &str, latency: &Latency) {
+pub(super) fn histogram(family: &mut Family<'_>, labels: &str, latency: &Latency) {
     for (bound, bucket_count) in BOUNDS_NANOS.iter().zip(cumulative(latency)) {
         let le = seconds(*bound);
         family.suffixed_sample(

@@ -49,17 +49,18 @@ impl DeviceWatch {
 }
 
 impl Writes<'_> {
-    /// Records that the log has written up to `end`. Returns whether the offset has changed.
-    pub(super) fn record_written(&self, end: Offset) -> bool {
+    /// Records that the log has written up to `end`. Returns the duration of the write, if the
+    /// offset has changed.
+    pub(super) fn record_written(&self, end: Offset) -> Option<Duration> {
         let (before, since) = self.written.get();
-        if before != end {
+        (before != end).then(|| {
             let now = millrace_runtime::now();
             self.device.wait_estimate.record_wait(now - since);
             let (count, time) = self.device.totals.get();
             self.device.totals.set((count + 1, time + (now - since)));
             self.written.set((end, now));
-        }
-        before != end
+            now - since
+        })
     }
 
     /// Keeps the shard awake, if worthwhile, for an awaited write of `len` bytes.

@@ -5,14 +5,18 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_config::config::Config;
 use millrace_config::data_dir::{DirectoryIndex, DirectoryState};
 use millrace_controller::FullFiles;
 use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_net::Spinner;
 use millrace_replication::Rejection;
 use millrace_storage::disk::{IoQueue, ShardDisk};
-use millrace_storage::{HighWatermarks, Storage, StoredHighWatermark};
+use millrace_storage::{
+    DeviceScheduler, HighWatermarks, IoScheduler, Storage, StoredHighWatermark,
+};
 
+use super::schedulers::max_slowdowns;
 use super::{DeviceWatch, JournalGroup, Journaling, PartitionLog};
 use crate::budget::MemoryBudget;
 
@@ -30,6 +34,8 @@ pub struct DirectoryParts {
     pub storage: Storage<ShardDisk>,
     /// The shard's journal in this directory.
     pub journal: Arc<JournalGroup>,
+    /// The I/O scheduler of the directory's device.
+    pub scheduler: Arc<DeviceScheduler>,
 }
 
 /// One data directory, as one shard uses it.
@@ -105,6 +111,17 @@ impl Directory {
 
     pub fn storage(&self) -> &Storage<ShardDisk> {
         &self.parts.storage
+    }
+
+    pub(crate) fn scheduler(&self) -> &IoScheduler {
+        self.parts.storage.scheduler()
+    }
+
+    /// Applies the settings that can change while the broker runs.
+    pub(crate) fn configure(&self, config: &Config) {
+        self.parts
+            .scheduler
+            .set_max_slowdowns(max_slowdowns(config));
     }
 
     pub fn disk(&self) -> &ShardDisk {

@@ -110,8 +110,9 @@ impl Partition {
     fn acknowledge(&self, frame: UnsettledFrame, acks: Acks, now: Instant) {
         let mut trace = frame.trace;
         let durable = frame.durable_at.unwrap_or(now);
-        self.stats
-            .record_stage(&mut trace, Stage::Device, durable - frame.appended_at);
+        let wait = durable - frame.appended_at;
+        self.stats.record_stage(&mut trace, Stage::Device, wait);
+        self.log.record_device_wait(wait);
         if acks == Acks::All && !self.is_only_replica() {
             self.stats
                 .record_stage(&mut trace, Stage::Replicate, now - durable);

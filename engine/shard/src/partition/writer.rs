@@ -148,8 +148,12 @@ impl Partition {
     }
 
     fn record_written(&self, writes: &Writes<'_>, direct_write: Option<&DirectWriteGuard>) {
-        let is_written = writes.record_written(self.log.written_end());
-        if let Some(direct_write) = direct_write.filter(|_| is_written) {
+        let duration = writes.record_written(self.log.written_end());
+        if let Some((direct_write, duration)) = direct_write.zip(duration) {
+            // A leader reports the wait of each batch instead.
+            if !self.is_leader() {
+                self.log.record_device_wait(duration);
+            }
             self.stats.count(Counter::LogWrites);
             direct_write.record_completed(self.log.volatile_bytes());
         }

@@ -107,6 +107,22 @@ impl Shard {
         }
     }
 
+    /// Keeps the journal from recreating a log that was removed before it was assigned again.
+    pub(super) async fn forget_if_removed(
+        &self,
+        directory: &Directory,
+        log: LogId,
+    ) -> Result<(), Rejection> {
+        let storage = directory.storage();
+        if self.removed_at(log).is_none() || storage.may_have_log(log).await {
+            return Ok(());
+        }
+        storage.remove_log(log).await.map_err(|error| {
+            let message = format!("the earlier log of {log} cannot be removed: {error}");
+            Rejection::new(ErrorCode::KafkaStorageError, message)
+        })
+    }
+
     /// Protects a log that is assigned again from its earlier removal, which older metadata would
     /// show as the last decision.
     pub(super) async fn keep_after_removal(

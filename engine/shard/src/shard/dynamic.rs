@@ -75,6 +75,9 @@ impl Shard {
             service.config_reloaded(self);
         }
         apply_catch_up_limits(&self.throttle, &config);
+        for directory in self.directories().iter() {
+            directory.configure(&config);
+        }
         if self.id().0 == 0 {
             let (controller, settings) = (self.controller.clone(), controller_settings(&config));
             self.spawn(async move { controller.configure(settings).await });
@@ -111,17 +114,13 @@ impl Shard {
     }
 }
 
-/// Applies the configured limits on follower catch-up.
+/// Applies the configured limit on follower catch-up.
 pub fn apply_catch_up_limits(throttle: &Throttle, config: &Config) {
     let bytes_per_second = match config.replica_catch_up_bytes {
         Unlimited::Unlimited => None,
         Unlimited::Limit(bytes) => NonZeroU64::new(bytes.0),
     };
-    let slowdown = match config.replica_catch_up_slowdown {
-        Unlimited::Unlimited => None,
-        Unlimited::Limit(times) => Some(times),
-    };
-    throttle.set_limits(bytes_per_second, slowdown);
+    throttle.set_limit(bytes_per_second);
 }
 
 /// Extracts the controller's settings from the configuration.

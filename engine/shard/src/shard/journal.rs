@@ -10,19 +10,21 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_config::data_dir::{DirectorySet, raise_layout_for_journals};
+use millrace_config::data_dir::DirectorySet;
 use millrace_macros::boxed;
 use millrace_model::{LeaderEpoch, LogId, ShardId};
-use millrace_runtime::{blocking, random, sleep};
+use millrace_runtime::{random, sleep};
 use millrace_storage::disk::ShardDisk;
-use millrace_storage::{JournalGrowth, JournalPlan, Storage};
+use millrace_storage::{JournalGrowth, JournalPlan, LayoutFeature, Storage};
 
 use super::Shard;
 use super::opening::remove_files_in;
 use super::partitions::RETRY_AFTER;
 use crate::clock;
 use crate::join::JoinAll;
-use crate::partition::{Directory, DirectoryParts, JournalGroup, Journaling};
+use crate::partition::{
+    Directory, DirectoryParts, FULL_SPEED_FILL, JournalGroup, Journaling, Partition,
+};
 
 /// Maximum bytes not yet destaged. They are also kept in memory, so they are further limited to
 /// `shard.memory.bytes` divided by `MEMORY_DIVISOR`.
@@ -145,6 +147,9 @@ pub async fn open(
     let plan = plan(group, epoch, 0);
     let number = group.number();
     let journals = storage.journals().await.map_err(JournalError::from_error)?;
+    if journals.iter().any(|it| !group.is_current(*it)) {
+        storage.record_undrained_journal();
+    }
     if !journals.contains(&number) {
         return Ok(());
     }
@@ -207,9 +212,9 @@ pub(super) async fn create(shard: Rc<Shard>, directory: Rc<Directory>) {
 }
 
 async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> {
-    let path = shard.config().data_dir.clone();
-    let raised = blocking(move || raise_layout_for_journals(&path)).await;
-    raised.map_err(|error| error.to_string())?;
+    let directories = shard.directories();
+    let raised = directories.prepare_layout(LayoutFeature::InitialGeneration);
+    raised.await.map_err(|rejection| rejection.message)?;
     let (group, storage) = (directory.journal(), directory.storage());
     let owns = |log: LogId| log.shard(group.shards()) == shard.id();
     let mut plan = plan(group, shard.info.epoch(), shard.budget().limit());
@@ -247,11 +252,6 @@ pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
         let (_, filled) =
             *last_count.get_or_insert_with(|| (started_at, shard.fill_level(&directory)));
         journaling.set_full(filled >= 1.0);
-        if journaling.has_queued_joins() && journaling.can_postpone_destaging(filled) {
-            // Producers wait for the joins, so they get the device first.
-            sleep(RECOUNT_INTERVAL).await;
-            continue;
-        }
         let pause = journaling.pause(filled);
         let group = MIN_PAUSE.as_secs_f64() / pause.as_secs_f64().max(1e-9);
         let group = (group.ceil() as usize).clamp(1, MAX_CONCURRENT_DESTAGES);
@@ -268,7 +268,12 @@ async fn destage_next(journaling: &Journaling, count: usize, filled: f64) {
     let (busy, next): (Vec<_>, Vec<_>) = next.partition(|it| has_slack && it.is_destaged());
     busy.iter()
         .for_each(|partition| partition.queue_if_journaled());
-    JoinAll::new(next.iter().map(|partition| partition.destage())).await;
+    let destage = async |partition: &Rc<Partition>| match filled < FULL_SPEED_FILL {
+        true => partition.destage_in_turn().await,
+        // A full journal would cost the producers more.
+        false => partition.destage().await,
+    };
+    JoinAll::new(next.iter().map(destage)).await;
 }
 
 /// Opens, one at a time, the logs that have journal entries from before the restart, so that the

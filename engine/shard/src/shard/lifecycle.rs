@@ -139,6 +139,7 @@ impl Shard {
             spinner,
             parts.controller.full_files(),
             budgets.requests(),
+            &metrics,
         );
         let cluster = parts.published.cluster.clone();
         let peers = parts.peer.map(|identity| {
@@ -198,7 +199,7 @@ impl Shard {
             config: LiveConfig::new(Config::clone(&config)),
         });
         for directory in shard.directories().all() {
-            shard.uploads().guard_layout(directory);
+            shard.directories().guard_layout(directory);
         }
         let clock = Rc::clone(&shard.clock);
         let expiry = Rc::new(move || clock.expiry());

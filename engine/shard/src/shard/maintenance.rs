@@ -45,6 +45,10 @@ const UNOPENED_PAUSE: Duration = Duration::from_millis(100);
 /// The device is low on space when less than its size divided by this is free.
 const LOW_SPACE_DIVISOR: u64 = 20;
 
+/// With segments of this size, retention runs after each roll, so that the next segment reuses the
+/// deleted file. Smaller ones would spend more on the deletion than their writes gain.
+const MIN_REUSED_SEGMENT_BYTES: u64 = 16 << 20;
+
 /// A log that hit a full disk rechecks at this interval, and resumes when `RESUME_FREE_BYTES` bytes are
 /// free.
 const SPACE_CHECK_INTERVAL_MS: i64 = 1_000;
@@ -183,10 +187,11 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
     shard.uploads().start(partition);
     let deadline = log.next_deadline();
     let was_full = log.is_out_of_space();
-    if is_round
-        || log.exceeds_retention_size()
-            && space().is_some_and(|it| it.usable < it.total / LOW_SPACE_DIVISOR)
-    {
+    let needs_space = || {
+        log.settings().segment_bytes >= MIN_REUSED_SEGMENT_BYTES
+            || space().is_some_and(|it| it.usable < it.total / LOW_SPACE_DIVISOR)
+    };
+    if is_round || log.exceeds_retention_size() && needs_space() {
         maintain(shard, partition).await;
     } else if deadline.is_some_and(|deadline| deadline <= clock::timestamp()) {
         partition

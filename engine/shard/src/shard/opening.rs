@@ -370,6 +370,10 @@ async fn recover(
         ReplicaCount::Unknown
     };
     high_watermarks::load(shard, &directory).await;
+    // The journal may have the only copy of a single replica's records.
+    if copies != ReplicaCount::Single {
+        shard.forget_if_removed(&directory, id).await?;
+    }
     let settings = log_settings(settings, id);
     let open_log = async || {
         let (storage, settings) = (directory.storage(), Rc::clone(&settings));

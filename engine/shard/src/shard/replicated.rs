@@ -15,25 +15,11 @@ use super::Shard;
 use super::opening::remove;
 use super::recovery::{PeerReplicas, later_epochs};
 use super::replica_streams::{PeerStream, StreamEnds};
-use crate::partition::replicas::{Link, ProducerLoad, ReplicaContext, ReplicaContextParts, image};
+use crate::partition::replicas::{Link, ReplicaContext, ReplicaContextParts, image};
 use crate::partition::{Partition, partition_name};
 use crate::peers::Peers;
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
-
-/// Returns the cumulative producer load of all shards.
-async fn producer_load(shard: Weak<Shard>) -> ProducerLoad {
-    let mut total = ProducerLoad::default();
-    let Some(shard) = shard.upgrade() else {
-        return total;
-    };
-    let shard_load = async |shard: Rc<Shard>| ProducerLoad::of(&shard.metrics);
-    // A shard that has ended has no producers.
-    for load in shard.on_all(shard_load).await.into_iter().flatten() {
-        total.add(&load);
-    }
-    total
-}
 
 impl Shard {
     /// Returns the context shared by this shard's replicas.
@@ -69,10 +55,6 @@ impl Shard {
                 ..ReplicaSettings::default()
             },
             throttle: Arc::clone(&self.throttle),
-            collect_producer_load: Box::new({
-                let shard = shard.clone();
-                move || Box::pin(producer_load(shard.clone()))
-            }),
             metrics: self.metrics.clone(),
             budget: match is_planted(Planted::SharedMemory) {
                 true => self.budget().clone(),

@@ -3,13 +3,16 @@
 //! **Invariant:** only bytes that never change under a segment's key are copied before the log's
 //! writes are paused. The copy of a segment whose key is no longer current is discarded.
 
+use crate::IoClass;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::files::SegmentKey;
 use crate::layout::{CLEAN_SUFFIX, moving_dir, segment_base, segment_name};
 use crate::log::Log;
+use crate::log::generation::{INITIAL_GENERATION, random_generation};
 use crate::log::seal::SPARE_SUFFIX;
 use crate::position::Position;
 use crate::segment::{Segment, Stage};
+use crate::start_file::StartFile;
 use crate::storage::Shared;
 use std::collections::BTreeMap;
 use std::io;
@@ -31,6 +34,14 @@ pub struct MoveProgress {
     pub offset_lag: u64,
 }
 
+/// Whether a log is written while it is copied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Running,
+    /// Its producers wait for the copy.
+    Paused,
+}
+
 /// The incomplete copy of a log.
 pub(super) struct LogCopy<D: Disk> {
     pub(super) log: Log<D>,
@@ -38,6 +49,8 @@ pub(super) struct LogCopy<D: Disk> {
     pub(super) dir: PathBuf,
     /// The length of each segment file in `dir`.
     copied: BTreeMap<SegmentKey, u64>,
+    /// The generation that the copy has recorded, if it differs from the log's.
+    pub(super) generation: Option<u32>,
 }
 
 impl<D: Disk> LogCopy<D> {
@@ -47,16 +60,21 @@ impl<D: Disk> LogCopy<D> {
             log,
             target,
             copied: BTreeMap::new(),
+            generation: None,
         }
     }
 
-    /// Durably copies what the segments contain now. `end` rounds the end of the active segment to a
-    /// block. `throttle` receives the length of each chunk and the progress before it.
+    /// Durably copies what the segments contain now. `throttle` receives the length of each chunk
+    /// and the progress before it.
     pub(super) async fn copy_segments(
         &mut self,
-        end: fn(Position) -> Position,
+        phase: Phase,
         throttle: &mut impl AsyncFnMut(u64, MoveProgress) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, DiskError> {
+        let (end, class): (fn(Position) -> Position, _) = match phase {
+            Phase::Running => (Position::block_floor, IoClass::Move),
+            Phase::Paused => (Position::block_ceil, IoClass::Urgent),
+        };
         let target_lengths = self.lengths(end);
         let stale = self
             .copied
@@ -67,7 +85,11 @@ impl<D: Disk> LogCopy<D> {
             self.copied.remove(&key);
         }
         for (key, len) in target_lengths {
-            if self.copy_segment(key, len, throttle).await?.is_break() {
+            if self
+                .copy_segment(key, len, class, throttle)
+                .await?
+                .is_break()
+            {
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -97,6 +119,22 @@ impl<D: Disk> LogCopy<D> {
         Ok(())
     }
 
+    /// Records a generation in the copy if the target's journal may have the runs of an earlier log
+    /// with this ID. The log's writes must be paused.
+    pub(super) async fn separate_from_predecessor(&mut self) -> Result<(), DiskError> {
+        let id = self.log.id();
+        if self.log.generation() > INITIAL_GENERATION || !self.target.may_have_initial_runs(id) {
+            return Ok(());
+        }
+        let file = StartFile {
+            generation: *self.generation.insert(random_generation()),
+            ..self.log.shared.state.borrow().start_file()
+        };
+        self.target
+            .replace_start_file(&self.dir, id.checksum_seed(), &file)
+            .await
+    }
+
     pub(super) fn progress(&self) -> MoveProgress {
         let mut progress = MoveProgress::default();
         for segment in &self.log.shared.state.borrow().segments {
@@ -121,6 +159,7 @@ impl<D: Disk> LogCopy<D> {
         &mut self,
         key: SegmentKey,
         len: u64,
+        class: IoClass,
         throttle: &mut impl AsyncFnMut(u64, MoveProgress) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, DiskError> {
         let mode = match self.copied.get(&key) {
@@ -135,9 +174,13 @@ impl<D: Disk> LogCopy<D> {
             if throttle(chunk, self.progress()).await.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
+            let source = &self.log.shared.storage.scheduler;
+            let permit = source.admit(class, chunk as usize).await;
             let Some(page) = self.read(key, at, chunk as usize).await? else {
                 break;
             };
+            drop(permit);
+            let _permit = self.target.scheduler.admit(class, chunk as usize).await;
             file.write_at(&self.target.page_of(page.as_ref()), at)
                 .await?;
             at += chunk;

@@ -11,11 +11,10 @@ use super::Log;
 use crate::disk::{Disk, DiskError};
 use crate::layout::{LOGS_DIR, log_dir, moving_dir};
 use crate::planted::{Planted, is_planted};
-use crate::position::Position;
 use crate::space::Space;
 use crate::{ChangeError, Storage};
-use copy::LogCopy;
 pub use copy::MoveProgress;
+use copy::{LogCopy, Phase};
 use millrace_model::LogId;
 use pause::Pause;
 pub(super) use pause::PauseState;
@@ -97,7 +96,7 @@ impl<D: Disk> LogMove<D> {
             };
             copy.log.check_writable()?;
             if copy
-                .copy_segments(Position::block_floor, &mut throttle)
+                .copy_segments(Phase::Running, &mut throttle)
                 .await?
                 .is_break()
             {
@@ -155,10 +154,9 @@ impl<D: Disk> PausedMove<D> {
         let target = Rc::clone(&self.log_move.target.shared);
         for copy in &mut self.log_move.copies {
             let mut unthrottled = async |_, _| ControlFlow::Continue(());
-            let _ = copy
-                .copy_segments(Position::block_ceil, &mut unthrottled)
-                .await?;
+            let _ = copy.copy_segments(Phase::Paused, &mut unthrottled).await?;
             copy.copy_other_files().await?;
+            copy.separate_from_predecessor().await?;
             target.disk.sync_dir(&copy.dir).await?;
             target
                 .disk
@@ -217,12 +215,8 @@ impl<D: Disk> Log<D> {
         target.open.borrow_mut().insert(id, self.downgrade());
         shared.storage.switch(Rc::clone(target), Rc::ptr_eq);
         shared.dir.switch(log_dir(&target.root, id), PartialEq::eq);
-        let mut state = shared.state.borrow_mut();
-        let (generation, in_log) = (state.generation, state.appender.in_log());
-        state.journal_progress = target
-            .journal()
-            .map(|it| it.mark_opened(id, generation, in_log));
-        state.space = Space::of_file(copy.last_len());
+        self.enter_generation(copy.generation.unwrap_or_else(|| self.generation()));
+        shared.state.borrow_mut().space = Space::of_file(copy.last_len());
     }
 }
 

@@ -375,6 +375,10 @@ settings! {
     /// How files are written: direct (O_DIRECT), or buffered (through the page cache, for
     /// development on file systems without O_DIRECT).
     disk_mode: DiskMode = "disk.mode", "direct", Restart;
+    /// Maximum factor by which background I/O may increase the mean time that producers wait for a
+    /// disk, or -1 for no limit. It covers consumers that are behind, flushes of the journal,
+    /// compaction, moves, uploads and scrubbing, each of which keeps a minimum rate.
+    disk_background_slowdown: Unlimited<NonZeroU32> = "disk.background.max.slowdown", "2", Live;
     /// Whether small batches of many partitions are made durable by one write to a shared journal
     /// and written to their logs later: auto (when small writes overlap or IOPS run out), on, or off. Each
     /// shard allocates 64 MiB of disk for its journal on first use. Beyond 512 MiB in total,
@@ -569,9 +573,7 @@ settings! {
     unclean_leader_election: bool = "unclean.leader.election.enable", "false", Live;
     /// Maximum bytes per second sent to replicas that are far behind, or -1 for no limit.
     replica_catch_up_bytes: Unlimited<ByteSize> = "replica.catch.up.bytes.per.second", "-1", Live;
-    /// Maximum factor by which replicas that are catching up may increase the 99th percentile disk
-    /// latency of produced batches, or -1 for no limit. Catch-up traffic is throttled to stay
-    /// within it.
+    /// Like disk.background.max.slowdown, for the reads and writes of replicas that are catching up.
     replica_catch_up_slowdown: Unlimited<NonZeroU32> = "replica.catch.up.max.slowdown", "2", Live;
     /// Whether leadership automatically returns to the preferred replica, which keeps brokers
     /// balanced.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use millrace_model::ClusterId;
 
-use super::layout::LAYOUT_WITH_MIRRORS;
+use super::layout::LAST_LAYOUT;
 use super::meta::META;
 
 /// The reason a data directory cannot be used.
@@ -41,7 +41,7 @@ pub enum DataDirError {
     },
     /// The layout version is from a later Millrace release.
     #[error(
-        "{path} has layout version {version}, but this broker knows up to {LAYOUT_WITH_MIRRORS}; run the version that made it or a later one"
+        "{path} has layout version {version}, but this broker knows up to {LAST_LAYOUT}; run the version that made it or a later one"
     )]
     Version {
         /// The path of `meta.properties`.

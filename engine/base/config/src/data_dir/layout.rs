@@ -7,9 +7,7 @@ pub(super) const FIRST_LAYOUT: u32 = 1;
 /// the logs as corruption.
 pub(super) const LAYOUT_WITH_TRANSACTIONS: u32 = 2;
 
-/// The layout version set before the first journal is created, and kept afterwards. Earlier
-/// releases would ignore the journals and lose the batches that are only stored there.
-pub(super) const LAYOUT_WITH_JOURNALS: u32 = 3;
+// Version 3 was set before the first journal, which now sets version 9.
 
 /// The layout version set before the first companion log is created. Earlier releases would ignore
 /// these logs and discard their batches in the journals.
@@ -30,3 +28,10 @@ pub(super) const LAYOUT_WITH_EVICTION_SUSPENSION: u32 = 7;
 /// The layout version from the cluster's first mirror on. Earlier releases would misread compacted
 /// batches of Kafka, and treat the metadata log as damaged.
 pub(super) const LAYOUT_WITH_MIRRORS: u32 = 8;
+
+/// The layout version set before a log uses the journal without a `log-start` file. Earlier releases
+/// would ignore those batches.
+pub(super) const LAYOUT_WITH_INITIAL_GENERATION: u32 = 9;
+
+/// The highest version that this release can open.
+pub(super) const LAST_LAYOUT: u32 = LAYOUT_WITH_INITIAL_GENERATION;

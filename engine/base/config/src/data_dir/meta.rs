@@ -10,7 +10,7 @@ use millrace_model::{BrokerId, ClusterId, DirectoryId};
 
 use super::error::{DataDirError, io_error};
 use super::files::{LOCK, is_full, replace_file};
-use super::layout::{FIRST_LAYOUT, LAYOUT_WITH_MIRRORS};
+use super::layout::{FIRST_LAYOUT, LAST_LAYOUT};
 
 pub(super) const META: &str = "meta.properties";
 const NEW_META: &str = "meta.properties.new";
@@ -78,7 +78,7 @@ impl Meta {
             return Err(damaged("its checksum does not match".to_owned()));
         }
         let version = number("version")?;
-        if !(FIRST_LAYOUT..=LAYOUT_WITH_MIRRORS).contains(&version) {
+        if !(FIRST_LAYOUT..=LAST_LAYOUT).contains(&version) {
             return Err(DataDirError::Version {
                 path: path.to_owned(),
                 version,

@@ -134,12 +134,12 @@ fn a_corrupt_foreign_or_newer_meta_file_is_rejected() {
         DataDirError::Corrupt { .. }
     ));
     let newer = Meta {
-        version: 9,
+        version: 10,
         ..Meta::from_text(&text, &path).unwrap()
     };
     assert!(matches!(
         open_with(&text, &newer.to_text()),
-        DataDirError::Version { version: 9, .. }
+        DataDirError::Version { version: 10, .. }
     ));
     fs::write(&path, text).unwrap();
     let other = DataDir::open(dir.path(), BrokerId(8)).unwrap_err();
@@ -180,7 +180,7 @@ fn journals_raise_the_layout_of_any_directory() {
         raise_layout_for_journals(dir.path()).unwrap();
         raise_layout_for_transactions(dir.path()).unwrap();
         let text = fs::read_to_string(dir.path().join(META)).unwrap();
-        assert!(text.starts_with("version=3\n"), "{text}");
+        assert!(text.starts_with("version=9\n"), "{text}");
         assert_eq!(DataDir::open(dir.path(), NODE).unwrap().epoch().0, 2);
     }
 }

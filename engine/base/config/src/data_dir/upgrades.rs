@@ -8,7 +8,7 @@ use super::error::{DataDirError, io_error};
 use super::files::sync_directory;
 use super::layout::{
     LAYOUT_WITH_COMPANIONS, LAYOUT_WITH_EVICTION_SUSPENSION, LAYOUT_WITH_EVICTIONS,
-    LAYOUT_WITH_JOURNALS, LAYOUT_WITH_MIRRORS, LAYOUT_WITH_TRANSACTIONS,
+    LAYOUT_WITH_INITIAL_GENERATION, LAYOUT_WITH_MIRRORS, LAYOUT_WITH_TRANSACTIONS,
 };
 use super::meta::{META, Meta, write_meta};
 
@@ -30,7 +30,7 @@ pub fn raise_layout_for_transactions(directory: &Path) -> Result<(), DataDirErro
 /// # Errors
 /// `meta.properties` is corrupt, or an I/O error occurred.
 pub fn raise_layout_for_journals(directory: &Path) -> Result<(), DataDirError> {
-    raise_layout(directory, LAYOUT_WITH_JOURNALS)
+    raise_layout(directory, LAYOUT_WITH_INITIAL_GENERATION)
 }
 
 /// Durably raises the layout version of this process's data directory so that it may contain

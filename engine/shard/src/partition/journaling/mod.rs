@@ -30,10 +30,11 @@ use crate::notice::{Notified, Notify};
 use crate::partition::Partition;
 pub use group::{JournalGroup, Journals};
 pub(super) use partition::Member;
+pub(crate) use policy::FULL_SPEED_FILL;
 use policy::{Decisions, Policy, SATURATION_WRITERS, SMALL_WRITE, SPEEDUP_FILL, Slot};
 use writers::DirectWriters;
 
-/// Maximum number of logs that join the journal concurrently. Joining takes several writes.
+/// Maximum number of logs that join the journal concurrently. Joining can take several writes.
 const MAX_JOINING: usize = 64;
 
 /// Maximum number of logs that write directly while the device is out of IOPS. This keeps the
@@ -46,12 +47,7 @@ const REPORT_RUNS: u32 = 16;
 /// Destaging is not postponed once a log has waited this long.
 const MAX_POSTPONEMENT: Duration = Duration::from_secs(5);
 
-/// The journal is activated if a new log has waited this long for a permit, and this many logs are
-/// still waiting.
-const BACKLOG_WAIT: Duration = Duration::from_millis(100);
-const BACKLOG_LOGS: usize = 16;
-
-/// How long new logs then wait for the journal file. Their own writes would delay its creation.
+/// How long a burst of new logs waits for the journal file. Their own writes would delay its creation.
 const MAX_FILE_WAIT: Duration = Duration::from_secs(2);
 
 /// The state of the journal file.
@@ -87,8 +83,6 @@ pub struct Journaling {
     write_permits: MemoryBudget,
     /// Permits for joining the journal, one byte each.
     joins: MemoryBudget,
-    /// The number of logs that wait for such a permit.
-    queued_joins: Cell<usize>,
     /// The length of the journal writes that the policy has learned of.
     reported_bytes: Cell<u64>,
     /// Whether the journal currently accepts no more batches.
@@ -121,7 +115,6 @@ impl Journaling {
             unreported_write: Cell::new(None),
             write_permits: MemoryBudget::new(MAX_WRITING, usize::MAX),
             joins: MemoryBudget::new(MAX_JOINING, usize::MAX),
-            queued_joins: Cell::new(0),
             reported_bytes: Cell::new(0),
             is_full: Cell::new(false),
             destage_queue: RefCell::default(),
@@ -158,17 +151,14 @@ impl Journaling {
         (!remaining.is_zero()).then_some(remaining)
     }
 
-    /// Records that a new log with `len` bytes got the permit that it requested at `since`.
-    fn record_new_log(&self, since: Instant, len: usize) {
-        let now = millrace_runtime::now();
-        if now - since >= BACKLOG_WAIT
-            && self.write_permits.waiters() >= BACKLOG_LOGS
-            && len < SMALL_WRITE
-        {
-            self.report(now, |policy| policy.record_queued_new_logs(now));
-            if self.file_deadline.get().is_none() {
-                self.file_deadline.set(Some(now + MAX_FILE_WAIT));
-            }
+    /// Records that a new log is about to create its first segment for `len` bytes.
+    fn record_new_log(&self, len: usize) {
+        let (now, mut is_burst) = (millrace_runtime::now(), false);
+        if len < SMALL_WRITE {
+            self.report(now, |policy| is_burst = policy.record_new_log(now));
+        }
+        if is_burst && self.file_deadline.get().is_none() {
+            self.file_deadline.set(Some(now + MAX_FILE_WAIT));
         }
     }
 
@@ -212,11 +202,6 @@ impl Journaling {
     /// Returns whether destaging may be postponed at this fill level.
     pub(crate) fn can_postpone_destaging(&self, filled: f64) -> bool {
         filled < SPEEDUP_FILL && self.longest_wait() < MAX_POSTPONEMENT
-    }
-
-    /// Returns whether logs are queueing to join the journal.
-    pub(crate) fn has_queued_joins(&self) -> bool {
-        self.queued_joins.get() > 0
     }
 
     /// See [`Policy::pause`].
@@ -279,6 +264,7 @@ impl Journaling {
     fn record_write_ended(&self) {
         if let Some(start) = self.unreported_write.take() {
             let now = millrace_runtime::now();
+            self.storage.scheduler().record_wait(now - start);
             let total = self.storage.journal_written_bytes();
             let bytes = total.saturating_sub(self.reported_bytes.replace(total));
             self.report(now, |policy| {

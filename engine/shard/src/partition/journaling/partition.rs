@@ -7,15 +7,21 @@ use futures_lite::future::or;
 use millrace_model::Offset;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, spawn};
+use millrace_storage::IoClass;
 
 use crate::budget::Permit;
 use crate::partition::Partition;
 use crate::partition::dirty::Retained;
 
+/// The device's operations for a write with its flush, and for the first write of a log.
+const DURABLE_WRITE_OPERATIONS: u64 = 2;
+const SEGMENT_CREATION_OPERATIONS: u64 = 8;
+
 /// A log's journal membership.
 #[derive(Default)]
 pub(in crate::partition) struct Member {
     membership: Cell<JournalMembership>,
+    has_had_batch: Cell<bool>,
     /// Whether the log is in the destaging queue.
     is_queued: Cell<bool>,
     /// The durable end offset when the log entered that queue.
@@ -43,7 +49,7 @@ enum JournalMembership {
     /// The log writes directly.
     #[default]
     Direct,
-    /// The log is durably recording that it uses the journal.
+    /// The log is entering a generation.
     Joining,
     /// The log's batches can be journaled.
     Joined,
@@ -81,6 +87,12 @@ impl Partition {
     pub(in crate::partition) fn join_journal(&self) -> bool {
         let (new, pending) = (self.log.volatile_bytes(), self.log.pending_bytes());
         let journaling = &self.directory().journaling;
+        if !self.member.has_had_batch.replace(true)
+            && self.is_new()
+            && !self.log.settings().write_caching
+        {
+            journaling.record_new_log(new);
+        }
         if !journaling.should_journal(new, pending) {
             return false;
         }
@@ -128,11 +140,7 @@ impl Partition {
             });
         }
         let acquire = async {
-            let since = creates_file.then(millrace_runtime::now);
             let permit = journaling.write_permits.acquire(1).await.ok();
-            if let Some(since) = since {
-                journaling.record_new_log(since, self.log.volatile_bytes());
-            }
             Some(WritePermit {
                 permit,
                 is_for_one_write: true,
@@ -156,7 +164,7 @@ impl Partition {
     }
 
     /// Returns whether the log is joining the journal or waits for its file, and should not write
-    /// meanwhile. Creating its first segment would take about as long as joining.
+    /// meanwhile, because creating its first segment would take longer.
     pub(in crate::partition) fn awaits_journal(&self) -> bool {
         self.is_new()
             && (self.member.membership.get() == JournalMembership::Joining
@@ -191,10 +199,7 @@ impl Partition {
         self.member.membership.set(JournalMembership::Joining);
         let join = async move {
             let directory = partition.directory();
-            let queued = &directory.journaling.queued_joins;
-            queued.set(queued.get() + 1);
             let permit = directory.journaling.joins.acquire(1).await;
-            queued.set(queued.get() - 1);
             let membership = match partition.log.use_journal().await {
                 Ok(()) => JournalMembership::Joined,
                 Err(error) => {
@@ -257,6 +262,20 @@ impl Partition {
     /// Returns whether the log has written the batches for which it was queued for destaging.
     pub(crate) fn is_destaged(&self) -> bool {
         self.log.written_end() >= self.member.queued_end.get()
+    }
+
+    /// Like [`Partition::destage`], when the device has room for it.
+    pub(crate) async fn destage_in_turn(&self) {
+        let operations = match self.is_new() {
+            true => SEGMENT_CREATION_OPERATIONS,
+            false => DURABLE_WRITE_OPERATIONS,
+        };
+        let (directory, len) = (self.directory(), self.log.pending_bytes());
+        let scheduler = directory.scheduler();
+        let _permit = scheduler
+            .admit_operations(IoClass::Destage, len, operations)
+            .await;
+        self.destage().await;
     }
 
     /// Writes the log's journaled batches to its own files.

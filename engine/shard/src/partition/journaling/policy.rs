@@ -42,6 +42,10 @@ pub(super) const SMALL_WRITE: usize = 8 << 10;
 const OVERLAP_DIVISOR: u64 = 3;
 const OVERLAPS: u32 = 10;
 
+/// The journal is activated at once if this many new logs have a small batch in one slot. Creating a
+/// segment takes several operations, which a volume with a budget cannot do for all of them.
+const NEW_LOGS: u32 = 16;
+
 /// A journal write that takes this long in most slots indicates a volume that has used up its budget.
 const STALLED_WRITE: Duration = Duration::from_millis(10);
 
@@ -90,7 +94,7 @@ const MAX_ROUND: f64 = 30.0;
 
 /// Journal fill levels at which destaging speeds up, and at which it runs without pauses.
 pub(super) const SPEEDUP_FILL: f64 = 0.5;
-const FULL_SPEED_FILL: f64 = 0.75;
+pub(crate) const FULL_SPEED_FILL: f64 = 0.75;
 
 /// The observations of one [`SLOT`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -107,6 +111,8 @@ pub(super) struct Slot {
     runs: u32,
     /// Number of small direct writes that began while another log was writing.
     overlaps: u32,
+    /// Number of logs whose first batch was small.
+    new_logs: u32,
     journal_bytes: u64,
     journal_writes: u32,
     /// Whether one of those took [`STALLED_WRITE`].
@@ -229,14 +235,19 @@ impl Policy {
         self.advance_to(now);
     }
 
-    /// Records that many new logs with small batches are queueing to create their first segment.
-    pub(super) fn record_queued_new_logs(&mut self, now: Instant) {
+    /// Records a log whose first batch is small. Returns whether there is a burst of them.
+    pub(super) fn record_new_log(&mut self, now: Instant) -> bool {
         self.advance_to(now);
-        self.sharing.get_or_insert(Activation {
-            iops: DEFAULT_IOPS,
-            quiet: 0,
-            slots_left: None,
-        });
+        self.slot.new_logs += 1;
+        let is_burst = self.slot.new_logs >= NEW_LOGS;
+        if is_burst {
+            self.sharing.get_or_insert(Activation {
+                iops: DEFAULT_IOPS,
+                quiet: 0,
+                slots_left: None,
+            });
+        }
+        is_burst
     }
 
     /// Records a completed journal write, its duration and its length.
@@ -661,7 +672,10 @@ mod tests {
     #[test]
     fn queued_new_logs_activate_the_journal_until_the_load_is_low() {
         let mut world = Simulation::new(JournalUse::Auto);
-        world.policy.record_queued_new_logs(world.now);
+        for count in 1..=NEW_LOGS {
+            assert!(!world.policy.should_use_journal());
+            assert_eq!(world.policy.record_new_log(world.now), count == NEW_LOGS);
+        }
         assert!(world.policy.should_use_journal() && !world.policy.is_saturated());
         for _ in 0..=QUIET_SLOTS {
             world.now += SLOT;

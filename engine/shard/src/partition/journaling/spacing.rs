@@ -12,8 +12,9 @@ use super::policy::SLOT;
 /// The intended average length of a write without padding, which then adds about 8%.
 const TARGET_WRITE_LEN: u64 = 24 << 10;
 
-/// A journal that needs longer than this to fill a write is not spaced.
-const MAX_GAP: Duration = Duration::from_micros(2_500);
+/// A journal that needs longer than this to fill a write is not spaced, because the added latency
+/// would outweigh the CPU time and the padding that it saves.
+const MAX_GAP: Duration = Duration::from_micros(1_250);
 const MIN_SLOT_BYTES: u64 = TARGET_WRITE_LEN * (SLOT.as_micros() / MAX_GAP.as_micros()) as u64;
 
 /// Consecutive slots that start or end the spacing. A stall affects fewer, because its backlog
@@ -141,8 +142,8 @@ mod tests {
 
     #[test]
     fn only_a_high_rate_is_spaced() {
-        assert_eq!(writes_per_slot(|_| 50 * TARGET_WRITE_LEN), 50);
-        assert_eq!(writes_per_slot(|_| 30 * TARGET_WRITE_LEN), 400);
+        assert_eq!(writes_per_slot(|_| 100 * TARGET_WRITE_LEN), 100);
+        assert_eq!(writes_per_slot(|_| 60 * TARGET_WRITE_LEN), 400);
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,13 +14,12 @@ use millrace_replication::partition::{
 
 use millrace_runtime::sleep;
 
-use super::catch_up_rate::ProducerLoad;
 use super::follower_waits::FollowerWaits;
 use super::proposals::{Proposals, Propose};
 use super::pull::{Link, Pullers};
 use super::resignations::Resignations;
 use super::stream::StreamClass;
-use super::throttle::{Permission, Throttle};
+use super::throttle::Throttle;
 use super::wake_times::WakeTimes;
 use crate::budget::MemoryBudget;
 use crate::metrics::ShardMetrics;
@@ -36,9 +34,6 @@ use crate::refused_sequences::RejectedSequences;
 /// ahead of it at the device. It allows 1 GB/s at a write latency of 4 ms.
 const CATCH_UP_WINDOW: usize = 4 << 20;
 
-/// Collects the producer statistics of all shards of this broker.
-pub(crate) type CollectProducerLoad = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ProducerLoad>>>>;
-
 /// The arguments for creating a [`ReplicaContext`].
 pub struct ReplicaContextParts {
     /// This broker.
@@ -51,8 +46,6 @@ pub struct ReplicaContextParts {
     pub settings: ReplicaSettings,
     /// The broker-wide throttle for followers that catch up.
     pub throttle: Arc<Throttle>,
-    /// Collects the producer statistics of all shards.
-    pub collect_producer_load: CollectProducerLoad,
     /// The shard's metrics.
     pub metrics: ShardMetrics,
     /// The shard's memory budget.
@@ -86,7 +79,6 @@ pub struct ReplicaContext {
     /// Producers whose batches for this shard's partitions were rejected.
     pub rejected_sequences: RejectedSequences<LogId>,
     pub(super) throttle: Arc<Throttle>,
-    pub(super) collect_producer_load: CollectProducerLoad,
     pub(crate) feature_level: Box<dyn Fn() -> u16>,
     schedule_maintenance: Box<dyn Fn(LogId, Timestamp)>,
     pub(crate) withdraw: Box<dyn Fn(LogId)>,
@@ -136,7 +128,6 @@ impl ReplicaContext {
             catch_up_window: MemoryBudget::new(window, usize::MAX),
             rejected_sequences: RejectedSequences::default(),
             throttle: parts.throttle,
-            collect_producer_load: parts.collect_producer_load,
             feature_level: parts.feature_level,
             schedule_maintenance: parts.schedule_maintenance,
             withdraw: parts.withdraw,
@@ -162,19 +153,12 @@ impl ReplicaContext {
         })
     }
 
-    /// Throttles a low-priority reader that has just read `bytes` of old data, in favor of
-    /// producers and followers. Returns when the reader may continue.
+    /// Applies the fixed limit on catch-up to a low-priority reader that has just read `bytes` of old
+    /// data. Returns when the reader may continue.
     pub async fn throttle_reader(&self, bytes: usize) {
         self.throttle.charge(bytes, millrace_runtime::now());
-        loop {
-            match self.throttle.permission(millrace_runtime::now()) {
-                Permission::Now => return,
-                Permission::In(wait) => sleep(wait).await,
-                Permission::CollectStatistics => {
-                    let load = (self.collect_producer_load)().await;
-                    self.throttle.record_load(millrace_runtime::now(), load);
-                }
-            }
+        while let Some(wait) = self.throttle.wait(millrace_runtime::now()) {
+            sleep(wait).await;
         }
     }
 

@@ -16,7 +16,6 @@
 //! | `wake_times` | timers for the state machines |
 //! | `backlog` | decides which catch-up reads are throttled |
 //! | `throttle` | limits the catch-up rate of followers |
-//! | `catch_up_rate` | adapts that rate to producer latency |
 //! | `translate` | converts between state machine messages and wire records |
 //! | `stream` | the two halves of a stream, independent of the transport |
 //!
@@ -29,7 +28,6 @@
 //! state machines. Invalid input ends a session, never the process.
 
 mod backlog;
-mod catch_up_rate;
 mod context;
 mod follower_waits;
 mod following;
@@ -50,7 +48,6 @@ pub mod translate;
 mod wake_times;
 mod watermark_delay;
 
-pub use catch_up_rate::ProducerLoad;
 pub use context::{ReplicaContext, ReplicaContextParts};
 pub(crate) use following::RunPermits;
 #[cfg(feature = "simulated")]

@@ -30,7 +30,7 @@ use millrace_replication::partition::{
     Input, LeaderInput, LeaderMessage, PullClass, SessionId, Watermark,
 };
 use millrace_runtime::{Class, sleep, spawn};
-use millrace_storage::ReadError;
+use millrace_storage::{IoClass, ReadError};
 use millrace_wire::{FollowerRecord, LeaderBody, LeaderRecord};
 
 use super::backlog::Backlogs;
@@ -38,7 +38,7 @@ use super::context::ReplicaContext;
 use super::latest_messages::LatestMessages;
 use super::snapshots::restart_message;
 use super::stream::{Outgoing, StreamClass, StreamEnded, put_record};
-use super::throttle::{ApplicableLimits, Permission, RECHECK_INTERVAL};
+use super::throttle::{ApplicableLimits, RECHECK_INTERVAL};
 use super::tier_messages::TierMessages;
 use super::translate::{leader_body, wire_mark};
 use super::watermark_delay::WatermarkDelay;
@@ -85,6 +85,13 @@ enum ReadQueue {
 impl ReadQueue {
     const COUNT: usize = 3;
 
+    fn io_class(self) -> IoClass {
+        match self {
+            Self::Cold | Self::Unthrottled => IoClass::Urgent,
+            Self::Throttled => IoClass::CatchUp,
+        }
+    }
+
     fn next(self) -> Self {
         match self {
             Self::Cold => Self::Unthrottled,
@@ -99,8 +106,6 @@ enum Next {
     Read(Job),
     /// Wait for a change, or at most for this duration.
     Wait(Option<Duration>),
-    /// See [`Permission::CollectStatistics`].
-    CollectStatistics,
 }
 
 /// The runs that were read for a job.
@@ -351,16 +356,11 @@ impl FollowerStream {
                     pending.push(PendingRead {
                         queue,
                         reserved: reservation(&job),
-                        future: Box::pin(self.read_one(job)),
+                        future: Box::pin(self.read_one(job, queue.io_class())),
                     });
                     continue;
                 }
                 Next::Wait(time) => time,
-                Next::CollectStatistics => {
-                    let load = (context.collect_producer_load)().await;
-                    context.throttle.record_load(millrace_runtime::now(), load);
-                    continue;
-                }
             };
             let waiting = async move {
                 match wait {
@@ -429,11 +429,10 @@ impl FollowerStream {
     /// Takes the first of `jobs` that the throttles allow.
     fn next_throttled(&self, context: &ReplicaContext, jobs: &mut VecDeque<Job>) -> Next {
         let now = millrace_runtime::now();
-        let mut wait = match context.throttle.permission(now) {
-            Permission::Now => None,
-            Permission::In(wait) => return Next::Wait(Some(wait.min(RECHECK_INTERVAL))),
-            Permission::CollectStatistics => return Next::CollectStatistics,
-        };
+        if let Some(wait) = context.throttle.wait(now) {
+            return Next::Wait(Some(wait.min(RECHECK_INTERVAL)));
+        }
+        let mut wait = None;
         let at = jobs.iter().position(|next| {
             let delay = context
                 .throttle
@@ -462,13 +461,13 @@ impl FollowerStream {
 
     /// Reads for a job, waiting for data if necessary. Returns `None` if the job is obsolete or the
     /// read fails.
-    async fn read_one(self: &Rc<Self>, job: Job) -> Option<Read> {
+    async fn read_one(self: &Rc<Self>, job: Job, class: IoClass) -> Option<Read> {
         loop {
             let changed = job.partition.log().changed();
             if !self.is_current(&job) {
                 return None;
             }
-            let reading = named(Work::CatchUp, Box::pin(read(&job)));
+            let reading = named(Work::CatchUp, Box::pin(class.for_reads(read(&job))));
             match spawn(Class::CatchUp, reading).await {
                 // The accepted data is not in a page yet.
                 Ok(runs) if runs.is_empty() => {

@@ -1,21 +1,19 @@
 //! Limits the combined catch-up rate of the followers of this broker's partitions.
 //!
-//! All shards share one device and one network, so one shard's catch-up traffic delays the
-//! producers of the others. The throttle is therefore shared behind a lock, which is taken a few
-//! times per catch-up run and not for live replication.
+//! The limit is for the whole broker, so the throttle is shared behind a lock, which is taken a few
+//! times per catch-up run and not for live replication. Below it, the I/O scheduler protects the
+//! producers.
 //!
 //! In addition, the replicas listed in a topic's `leader.replication.throttled.replicas` and
 //! `follower.replication.throttled.replicas` are together limited to the [`ReplicationRates`].
 //! These rates change at run time, typically when a reassignment starts.
 
 use std::collections::BTreeMap;
-use std::num::{NonZeroU32, NonZeroU64};
+use std::num::NonZeroU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_model::BrokerId;
-
-use super::catch_up_rate::{CatchUpRate, ProducerLoad};
 
 /// Maximum period for which unused rate is saved up, so that a short pause does not slow a follower
 /// down.
@@ -40,16 +38,6 @@ pub(super) struct ApplicableLimits {
     pub(super) by_follower: Option<BrokerId>,
 }
 
-/// The throttle's decision on a catch-up read.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Permission {
-    Now,
-    /// Wait for this duration.
-    In(Duration),
-    /// The caller must first collect the producer statistics and pass them to [`Throttle::record_load`].
-    CollectStatistics,
-}
-
 /// A byte rate limiter. Each read postpones the time at which the next one may start.
 #[derive(Debug)]
 pub struct Throttle {
@@ -59,8 +47,6 @@ pub struct Throttle {
 #[derive(Debug)]
 struct State {
     bytes_per_second: Option<NonZeroU64>,
-    slowdown: Option<NonZeroU32>,
-    catch_up_rate: Option<CatchUpRate>,
     next: Option<Instant>,
     rates: ReplicationRates,
     /// Earliest time of the next read for any throttled replica.
@@ -70,13 +56,10 @@ struct State {
 }
 
 impl Throttle {
-    /// Creates a throttle. `bytes_per_second` is a fixed limit, and `slowdown` is the tolerated
-    /// producer latency as a multiple of the baseline. `None` disables the respective limit.
-    pub fn new(bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) -> Self {
+    /// Creates a throttle with a limit for all catch-up, if there is one.
+    pub fn new(bytes_per_second: Option<NonZeroU64>) -> Self {
         let state = State {
             bytes_per_second,
-            slowdown,
-            catch_up_rate: slowdown.map(CatchUpRate::new),
             next: None,
             rates: ReplicationRates::default(),
             leader_next: None,
@@ -87,13 +70,9 @@ impl Throttle {
         }
     }
 
-    /// Replaces the limits given to [`Throttle::new`].
-    pub fn set_limits(&self, bytes_per_second: Option<NonZeroU64>, slowdown: Option<NonZeroU32>) {
+    /// Replaces the limit given to [`Throttle::new`].
+    pub fn set_limit(&self, bytes_per_second: Option<NonZeroU64>) {
         let mut state = self.state();
-        if state.slowdown != slowdown {
-            state.slowdown = slowdown;
-            state.catch_up_rate = slowdown.map(CatchUpRate::new);
-        }
         if state.bytes_per_second != bytes_per_second {
             state.bytes_per_second = bytes_per_second;
             state.next = None;
@@ -172,42 +151,18 @@ impl Throttle {
         })
     }
 
-    /// Returns whether a catch-up read may start at `now`.
-    pub(super) fn permission(&self, now: Instant) -> Permission {
-        let mut state = self.state();
-        let next = state.next;
-        let rate_wait = next.map_or(Duration::ZERO, |next| next.saturating_duration_since(now));
-        let for_producers = state
-            .catch_up_rate
-            .as_mut()
-            .map(|catch_up_rate| catch_up_rate.permission(now));
-        match for_producers.unwrap_or(Permission::Now) {
-            Permission::Now if rate_wait.is_zero() => Permission::Now,
-            Permission::Now => Permission::In(rate_wait),
-            Permission::In(wait) => Permission::In(wait.max(rate_wait)),
-            Permission::CollectStatistics => Permission::CollectStatistics,
-        }
-    }
-
-    /// Supplies the broker's producer statistics as of `now`.
-    pub(super) fn record_load(&self, now: Instant, load: ProducerLoad) {
-        if let Some(catch_up_rate) = &mut self.state().catch_up_rate {
-            catch_up_rate.record_load(now, load);
-        }
+    /// Returns the remaining wait, if any, before the next catch-up read.
+    pub(super) fn wait(&self, now: Instant) -> Option<Duration> {
+        let next = self.state().next.filter(|next| *next > now);
+        next.map(|next| next - now)
     }
 
     /// Charges `bytes` to the catch-up rate.
     pub(super) fn charge(&self, bytes: usize, now: Instant) {
         let mut state = self.state();
-        let tolerated = state.catch_up_rate.as_mut().map(|catch_up_rate| {
-            catch_up_rate.record_sent(bytes as u64, now);
-            catch_up_rate.rate()
-        });
-        let bound = state.bytes_per_second.map(NonZeroU64::get);
-        let Some(rate) = bound.into_iter().chain(tolerated).min() else {
-            return;
-        };
-        state.next = Some(next_after(state.next, bytes, rate, now));
+        if let Some(rate) = state.bytes_per_second {
+            state.next = Some(next_after(state.next, bytes, rate.get(), now));
+        }
     }
 }
 
@@ -227,21 +182,14 @@ mod tests {
 
     /// Takes `bytes` as soon as the throttle allows, and returns that time.
     fn take(throttle: &Throttle, bytes: usize, now: Instant) -> Instant {
-        let mut now = now;
-        loop {
-            match throttle.permission(now) {
-                Permission::Now => break,
-                Permission::In(wait) => now += wait,
-                Permission::CollectStatistics => throttle.record_load(now, ProducerLoad::default()),
-            }
-        }
+        let now = now + throttle.wait(now).unwrap_or_default();
         throttle.charge(bytes, now);
         now
     }
 
     #[test]
     fn there_is_no_wait_without_a_limit() {
-        let throttle = Throttle::new(None, None);
+        let throttle = Throttle::new(None);
         let now = Instant::now();
         assert_eq!(take(&throttle, usize::MAX, now), now);
         assert_eq!(take(&throttle, usize::MAX, now), now);
@@ -249,7 +197,7 @@ mod tests {
 
     #[test]
     fn throughput_matches_the_rate_limit() {
-        let throttle = Throttle::new(NonZeroU64::new(1000), None);
+        let throttle = Throttle::new(NonZeroU64::new(1000));
         let start = Instant::now();
         let mut now = start;
         for _ in 0..100 {
@@ -263,8 +211,8 @@ mod tests {
 
     #[test]
     fn the_lowest_limit_determines_the_burst() {
-        assert!(Throttle::new(None, None).allows_burst(usize::MAX));
-        let throttle = Throttle::new(NonZeroU64::new(5000), None);
+        assert!(Throttle::new(None).allows_burst(usize::MAX));
+        let throttle = Throttle::new(NonZeroU64::new(5000));
         assert!(throttle.allows_burst(1000) && !throttle.allows_burst(1001));
         throttle.set_rates(ReplicationRates {
             leader: None,
@@ -275,23 +223,15 @@ mod tests {
 
     #[test]
     fn a_removed_limit_no_longer_throttles() {
-        let throttle = Throttle::new(NonZeroU64::new(1), None);
+        let throttle = Throttle::new(NonZeroU64::new(1));
         let start = Instant::now();
         take(&throttle, 1 << 20, start);
-        assert!(matches!(throttle.permission(start), Permission::In(_)));
-        throttle.set_limits(None, None);
+        assert!(throttle.wait(start).is_some());
+        throttle.set_limit(None);
         assert_eq!(take(&throttle, usize::MAX, start), start);
-        throttle.set_limits(NonZeroU64::new(1000), Some(NonZeroU32::MIN));
+        throttle.set_limit(NonZeroU64::new(1000));
         let last = (0..10).fold(start, |now, _| take(&throttle, 1000, now));
         assert!(last - start > Duration::from_secs(8));
-    }
-
-    #[test]
-    fn the_fixed_limit_caps_the_adaptive_rate() {
-        let throttle = Throttle::new(NonZeroU64::new(1 << 20), Some(NonZeroU32::MIN));
-        let start = Instant::now();
-        let last = (0..100).fold(start, |now, _| take(&throttle, 1 << 20, now));
-        assert!(last - start > Duration::from_secs(95));
     }
 
     /// Returns the bytes that a continuously fetching replica gets in ten seconds.
@@ -322,7 +262,7 @@ mod tests {
             by_leader: false,
             by_follower: None,
         };
-        let throttle = Throttle::new(None, None);
+        let throttle = Throttle::new(None);
         assert_eq!(fetched_bytes(&throttle, all), 10_000_000, "no rate is set");
         throttle.set_rates(ReplicationRates {
             leader: Some(20_000),

@@ -14,13 +14,15 @@ mod withdrawals;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::io;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_config::data_dir::{
     DirectoryIndex, DirectorySet, raise_layout_for_eviction_suspension, raise_layout_for_evictions,
+    raise_layout_for_journals,
 };
 use millrace_controller::FullFiles;
 use millrace_macros::boxed;
@@ -28,11 +30,13 @@ use millrace_model::{ErrorCode, LogId, ShardId};
 use millrace_net::Spinner;
 use millrace_replication::Rejection;
 use millrace_runtime::blocking;
+use millrace_storage::LayoutFeature;
 use millrace_storage::Storage;
 use millrace_storage::disk::{DiskError, ShardDisk};
 
 use super::Shard;
 use crate::budget::MemoryBudget;
+use crate::metrics::ShardMetrics;
 use crate::notice::Notify;
 use crate::partition::{Directory, DirectoryParts};
 use crate::tasks;
@@ -60,6 +64,7 @@ pub(super) struct DirectoriesState {
     /// Whether the layout version is known to allow evictions.
     allows_evictions: Cell<bool>,
     allows_eviction_suspension: Cell<bool>,
+    allows_journals: Cell<bool>,
 }
 
 impl DirectoriesState {
@@ -70,9 +75,14 @@ impl DirectoriesState {
         spinner: Spinner,
         full_files: &FullFiles,
         requests: &MemoryBudget,
+        metrics: &ShardMetrics,
     ) -> Self {
         let directory = |parts: DirectoryParts| {
             parts.storage.set_spawner(Rc::new(tasks::catch_up_detached));
+            let (shard, metrics) = (metrics.shard().0.into(), metrics.clone());
+            let on_start = Rc::new(move |class, len, wait| metrics.record_io(class, len, wait));
+            let scheduler = parts.storage.scheduler();
+            scheduler.attach(Arc::clone(&parts.scheduler), shard, on_start);
             let full_files = match set.has_multiple() {
                 true => parts.state.full_files().clone(),
                 false => full_files.clone(),
@@ -90,6 +100,7 @@ impl DirectoriesState {
             ticked: Notify::default(),
             allows_evictions: Cell::new(false),
             allows_eviction_suspension: Cell::new(false),
+            allows_journals: Cell::new(false),
         }
     }
 }
@@ -165,16 +176,17 @@ impl<'a> Directories<'a> {
         self.save_placement().await
     }
 
-    /// Durably raises the layout version so that segments may be evicted and, if
-    /// `suspends_evictions`, logs may record that eviction is suspended.
+    /// Durably raises the layout version so that logs may use `feature`.
     #[boxed]
-    pub async fn prepare_evictions(&self, suspends_evictions: bool) -> Result<(), Rejection> {
-        let (is_allowed, raise_layout): (_, fn(&std::path::Path) -> _) = match suspends_evictions {
-            true => (
-                &self.state().allows_eviction_suspension,
+    pub async fn prepare_layout(&self, feature: LayoutFeature) -> Result<(), Rejection> {
+        let state = self.state();
+        let (is_allowed, raise_layout): (_, fn(&std::path::Path) -> _) = match feature {
+            LayoutFeature::Eviction => (&state.allows_evictions, raise_layout_for_evictions),
+            LayoutFeature::EvictionSuspension => (
+                &state.allows_eviction_suspension,
                 raise_layout_for_eviction_suspension,
             ),
-            false => (&self.state().allows_evictions, raise_layout_for_evictions),
+            LayoutFeature::InitialGeneration => (&state.allows_journals, raise_layout_for_journals),
         };
         if !is_allowed.get() {
             let path = self.shard.config().data_dir.clone();
@@ -184,6 +196,21 @@ impl<'a> Directories<'a> {
             is_allowed.set(true);
         }
         Ok(())
+    }
+
+    /// Makes a directory raise the layout version before its logs use a feature that needs it.
+    pub(super) fn guard_layout(self, directory: &Directory) {
+        let shard = Weak::clone(&self.shard.weak_self);
+        directory
+            .storage()
+            .set_layout_upgrade(Rc::new(move |feature| {
+                let shard = shard.upgrade();
+                Box::pin(async move {
+                    let shard = shard.ok_or_else(|| io::Error::other("the shard has stopped"))?;
+                    let raised = shard.directories().prepare_layout(feature).await;
+                    raised.map_err(|rejection| io::Error::other(rejection.to_string()))
+                })
+            }));
     }
 
     pub(super) fn online(self) -> impl Iterator<Item = &'a Rc<Directory>> {

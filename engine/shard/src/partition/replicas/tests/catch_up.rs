@@ -5,14 +5,13 @@ use std::rc::Rc;
 
 use millrace_replication::partition::Acks;
 
-use super::super::throttle::Permission;
 use super::world::{Outcomes, World, run, until};
 
 /// Reconnects a follower that lacks `batches` of 300 KB, with a limit of one byte per second.
 async fn reconnect_lagging(batches: u64, min_in_sync: u32) -> Rc<World> {
     let world = World::new(2, min_in_sync).await;
     let leader = world.broker(1);
-    leader.context.throttle.set_limits(NonZeroU64::new(1), None);
+    leader.context.throttle.set_limit(NonZeroU64::new(1));
     until("broker 1 leads", || leader.partition.is_leader()).await;
     world.isolate(2);
     let (outcomes, value) = (Rc::<Outcomes>::default(), "v".repeat(30_000));
@@ -31,8 +30,8 @@ fn is_throttled(world: &World) -> bool {
         .broker(1)
         .context
         .throttle
-        .permission(millrace_runtime::now())
-        != Permission::Now
+        .wait(millrace_runtime::now())
+        .is_some()
 }
 
 async fn rejoins(world: &World) {
@@ -49,7 +48,7 @@ fn a_follower_that_lacks_many_bytes_is_throttled_until_the_limit_is_lifted() {
         until("one batch is copied", || world.broker(2).end() > 0).await;
         assert!(is_throttled(&world));
         assert_eq!((world.broker(2).end(), world.in_sync()), (10, vec![1]));
-        world.broker(1).context.throttle.set_limits(None, None);
+        world.broker(1).context.throttle.set_limit(None);
         rejoins(&world).await;
     });
 }

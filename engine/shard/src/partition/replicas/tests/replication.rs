@@ -321,7 +321,7 @@ fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
 }
 
 #[test]
-fn a_lagging_follower_catches_up_while_producer_load_is_sampled() {
+fn a_follower_with_a_large_backlog_catches_up() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
@@ -334,19 +334,8 @@ fn a_lagging_follower_catches_up_while_producer_load_is_sampled() {
                 .unwrap();
             until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
         }
-        assert_eq!(
-            world.load_samples.get(),
-            0,
-            "no follower is catching up yet"
-        );
         world.reconnect(2);
         await_convergence(&world, &[1, 2], 600).await;
-        // The leader samples the producer load before and after it pauses the catch-up.
-        assert!(
-            world.load_samples.get() >= 2,
-            "{}",
-            world.load_samples.get()
-        );
     });
 }
 

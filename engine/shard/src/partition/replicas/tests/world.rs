@@ -2,8 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::future::ready;
-use std::num::NonZeroU32;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -34,7 +32,7 @@ use millrace_wire::ChunkQueue;
 use super::super::serve::FindPartition;
 use super::super::stream::{Incoming, Outgoing, StreamEnded};
 use super::super::{
-    Link, ProducerLoad, ReplicaContext, ReplicaContextParts, Throttle, image, serve_replica_stream,
+    Link, ReplicaContext, ReplicaContextParts, Throttle, image, serve_replica_stream,
 };
 use crate::budget::MemoryBudget;
 use crate::lane::{LaneSlot, Outcome, Settle};
@@ -136,7 +134,6 @@ pub(super) struct World {
     /// If set, receives a sender for each proposal, which waits until it is rejected through it.
     pub(super) fake_controller: RefCell<Option<flume::Sender<flume::Sender<ErrorCode>>>>,
     /// The number of times that a leader sampled the producer load.
-    pub(super) load_samples: Cell<u32>,
     /// The feature level that the replicas see.
     pub(super) level: Rc<Cell<u16>>,
     /// If set, receives the opened streams instead of the brokers.
@@ -175,7 +172,6 @@ impl World {
             streams: RefCell::default(),
             proposals_to_drop: Cell::default(),
             fake_controller: RefCell::default(),
-            load_samples: Cell::default(),
             level: Rc::new(Cell::new(FEATURE_LEVELS.most)),
             fake_leader: RefCell::default(),
         });
@@ -250,15 +246,7 @@ impl World {
                 catch_up_lag: 100,
                 ..ReplicaSettings::default()
             },
-            throttle: Arc::new(Throttle::new(None, NonZeroU32::new(2))),
-            collect_producer_load: Box::new({
-                let (world, metrics) = (world.clone(), metrics.clone());
-                move || {
-                    let load_samples = &world.upgrade().unwrap().load_samples;
-                    load_samples.set(load_samples.get() + 1);
-                    Box::pin(ready(ProducerLoad::of(&metrics)))
-                }
-            }),
+            throttle: Arc::new(Throttle::new(None)),
             metrics,
             budget: MemoryBudget::new(BUDGET, 100),
             schedule_maintenance: Box::new(|_, _| {}),
@@ -794,6 +782,10 @@ fn directory(storage: Storage<ShardDisk>) -> Rc<Directory> {
         queue: Default::default(),
         storage,
         journal: Journals::new(JournalUse::Auto, millrace_model::ShardCount::MIN).of(ShardId(0)),
+        scheduler: Arc::new(millrace_storage::DeviceScheduler::new(
+            1,
+            Default::default(),
+        )),
     };
     Directory::new(
         parts,

@@ -34,8 +34,7 @@ mod unopened;
 mod verification;
 
 use std::cell::Cell;
-use std::io;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_model::{Offset, Timestamp};
@@ -43,7 +42,7 @@ use millrace_net::task_watch::{Work, named};
 use millrace_tier::planted::{Planted, is_planted};
 
 use crate::budget::{MemoryBudget, Permit};
-use crate::partition::{BacklogCause, Directory, Partition};
+use crate::partition::{BacklogCause, Partition};
 use crate::shard::Shard;
 use crate::tasks;
 use task::Uploader;
@@ -90,21 +89,6 @@ pub struct Uploads<'a> {
 impl<'a> Uploads<'a> {
     pub(in crate::shard) fn new(shard: &'a Shard) -> Self {
         Self { shard }
-    }
-
-    /// Makes a directory raise the layout version before it stores the state of a tiered log.
-    pub(in crate::shard) fn guard_layout(self, directory: &Directory) {
-        let shard = Weak::clone(&self.shard.weak_self);
-        directory
-            .storage()
-            .set_layout_upgrade(Rc::new(move |is_suspended| {
-                let shard = shard.upgrade();
-                Box::pin(async move {
-                    let shard = shard.ok_or_else(|| io::Error::other("the shard has stopped"))?;
-                    let raised = shard.directories().prepare_evictions(is_suspended).await;
-                    raised.map_err(|rejection| io::Error::other(rejection.to_string()))
-                })
-            }));
     }
 
     /// Starts the upload task of a partition that is or was tiered, unless it is running.

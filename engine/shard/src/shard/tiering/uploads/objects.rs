@@ -11,6 +11,7 @@ use millrace_model::{FrameHeader, Offset, Timestamp};
 use millrace_net::TimeSlice;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
+use millrace_storage::IoClass;
 use millrace_storage::ReadError;
 use millrace_tier::{AbortedRange, Bucket, DataObject, ObjectBuilder, Writer};
 
@@ -216,7 +217,7 @@ impl Uploader {
         loop {
             let read = log.read_for_replica(builder.offsets().end, READ_BYTES, new.end);
             let runs = time_slice
-                .wait_for(read)
+                .wait_for(IoClass::Upload.for_reads(read))
                 .await
                 .map_err(|error| read_failure(partition, &error))?;
             if runs.is_empty() {

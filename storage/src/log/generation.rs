@@ -1,0 +1,163 @@
+//! A log's *generation*, which tells its runs in the journal from those of its earlier history.
+//!
+//! A log begins in the initial generation, which no file needs to record, so it can use the journal
+//! before it has any file. Every later generation is random or follows a random one, and is recorded
+//! in the log-start file.
+//!
+//! **Invariant:** a log whose predecessor may still have runs of the initial generation in the journal
+//! never has a folder without a recorded generation.
+
+use super::Log;
+use crate::disk::{Disk, DiskError};
+use crate::layout::{LOGS_DIR, START_FILE, log_dir, moving_dir};
+use crate::planted::{Planted, is_planted};
+use crate::start_file::StartFile;
+use crate::storage::Shared;
+use crate::{ChangeError, LayoutFeature};
+use millrace_model::{LogId, Offset};
+
+/// The generation of a log that has not recorded one. It is lower than all others.
+pub(crate) const INITIAL_GENERATION: u32 = 1;
+
+/// Returns a generation that no earlier log with the same ID has had.
+pub(super) fn random_generation() -> u32 {
+    fastrand::u32(INITIAL_GENERATION + 1..)
+}
+
+impl<D: Disk> Shared<D> {
+    /// Whether a journal may hold runs of the initial generation for the log `id`.
+    pub(super) fn may_have_initial_runs(&self, id: LogId) -> bool {
+        let in_own = || self.journal().is_some_and(|it| it.had_initial_runs(id));
+        (self.has_undrained_journal.get() || in_own())
+            && !is_planted(Planted::JournalGenerationRepeats)
+    }
+
+    /// Creates the folder of a new log with a recorded generation, if a crash could otherwise give
+    /// it the runs of a deleted log.
+    pub(super) async fn separate_from_predecessor(&self, id: LogId) -> Result<(), DiskError> {
+        // Without a removal, the runs are the log's own, and they recreate it.
+        let has_own_runs = || self.journal().is_some_and(|it| it.knows(id));
+        if !self.may_have_initial_runs(id) || has_own_runs() {
+            return Ok(());
+        }
+        let (dir, new) = (log_dir(&self.root, id), moving_dir(&self.root, id));
+        match self.disk.list(&dir).await {
+            Err(error) if error.is_not_found() => {}
+            listed => return listed.map(drop),
+        }
+        let file = StartFile {
+            generation: random_generation(),
+            ..StartFile::default()
+        };
+        self.disk.remove_dir_all(&new).await?;
+        self.disk.create_dir_all(&new).await?;
+        self.replace_start_file(&new, id.checksum_seed(), &file)
+            .await?;
+        self.disk.rename(&new, &dir).await?;
+        self.disk.sync_dir(&self.root.join(LOGS_DIR)).await
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Enables the log to [join](Log::join_journal) its storage's journal, which normally needs no
+    /// I/O. Does nothing if there is no journal or the log is already enabled.
+    ///
+    /// # Errors
+    /// [`ChangeError`] if the log is read-only or the disk failed. The log continues without the
+    /// journal.
+    pub async fn use_journal(&self) -> Result<(), ChangeError> {
+        let _guard = self.shared.changes_gate.enter().await;
+        self.check_writable()?;
+        let storage = &self.shared.storage;
+        if storage.journal().is_none() {
+            return Ok(());
+        }
+        let (generation, is_member, has_lost_generation) = {
+            let state = self.shared.state.borrow();
+            let is_member = state.journal_progress.is_some();
+            (state.generation, is_member, state.has_lost_generation)
+        };
+        if generation != 0 && is_member {
+            return Ok(());
+        }
+        let is_ambiguous = has_lost_generation || storage.may_have_initial_runs(self.shared.id);
+        if generation == 0 && is_ambiguous {
+            return Ok(self.begin_generation(random_generation()).await?);
+        }
+        if generation <= INITIAL_GENERATION {
+            storage
+                .upgrade_layout(LayoutFeature::InitialGeneration)
+                .await?;
+        }
+        self.enter_generation(generation.max(INITIAL_GENERATION));
+        Ok(())
+    }
+
+    /// Returns the log's generation, or 0 if it has not used the journal.
+    pub(super) fn generation(&self) -> u32 {
+        self.shared.state.borrow().generation
+    }
+
+    /// Returns the generation that starts with a truncation. It becomes durable with the intent,
+    /// and invalidates the log's runs in any journal.
+    pub(super) fn next_generation(&self) -> u32 {
+        match self.generation() {
+            generation if is_planted(Planted::JournalOutlivesTruncation) => generation,
+            ..=INITIAL_GENERATION | u32::MAX => random_generation(),
+            generation => generation + 1,
+        }
+    }
+
+    /// Flushes the log so that the journal is no longer needed, then starts a new generation. The
+    /// caller must hold the device gate.
+    pub(super) async fn begin_next_generation(&self) -> Result<(), DiskError> {
+        self.write_all().await?;
+        self.begin_generation(self.next_generation()).await
+    }
+
+    /// Takes the generation from the journal if the log-start file is missing or damaged. Without
+    /// truncations, the runs of the last generation cannot contradict the log.
+    pub(super) async fn adopt_generation(
+        &self,
+        declared_start: Option<Offset>,
+    ) -> Result<(), DiskError> {
+        let (storage, id) = (&self.shared.storage, self.shared.id);
+        let journal = storage.journal().filter(|_| self.generation() == 0);
+        let Some(generation) = journal.and_then(|it| it.last_generation(id)) else {
+            return Ok(());
+        };
+        tracing::warn!(log = %id, "{START_FILE} is missing or damaged; replaying the log's latest journal records");
+        let mut file = self.shared.state.borrow().start_file();
+        (file.generation, file.log_start) = (generation, declared_start.unwrap_or(file.log_start));
+        storage
+            .replace_start_file(&self.shared.dir, id.checksum_seed(), &file)
+            .await?;
+        let mut state = self.shared.state.borrow_mut();
+        (state.generation, state.has_lost_generation) = (generation, false);
+        Ok(())
+    }
+
+    /// Durably starts a new generation of the log, which invalidates the journal's runs from
+    /// earlier generations.
+    async fn begin_generation(&self, generation: u32) -> Result<(), DiskError> {
+        let file = StartFile {
+            generation,
+            ..self.shared.state.borrow().start_file()
+        };
+        let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
+        storage
+            .replace_start_file(&self.shared.dir, seed, &file)
+            .await?;
+        self.enter_generation(generation);
+        Ok(())
+    }
+
+    /// Makes the log's further runs belong to `generation`.
+    pub(super) fn enter_generation(&self, generation: u32) {
+        let mut state = self.shared.state.borrow_mut();
+        let (journal, in_log) = (self.shared.storage.journal(), state.appender.in_log());
+        state.generation = generation;
+        state.journal_progress =
+            journal.map(|journal| journal.mark_opened(self.shared.id, generation, in_log));
+    }
+}

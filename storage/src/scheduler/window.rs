@@ -1,0 +1,200 @@
+//! Decides how many bytes of background I/O may be in flight, from the time that producers wait
+//! for the device. Performs no I/O.
+//!
+//! The *baseline* is the producers' mean wait while every class stays within its minimum rate.
+//! It depends on the device and the load, so a *probe* closes the window at intervals to measure it.
+//!
+//! A volume with a budget is fast until the budget is spent, and then stalls. Reacting to each
+//! interval alone would return to that point again and again. The excess wait is therefore summed
+//! as a *debt*, and the window grows only after good intervals have repaid it.
+
+use std::time::{Duration, Instant};
+
+/// The shortest time between two adjustments.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// An interval is extended until it has this many waits, but not beyond [`MAX_INTERVAL`].
+const MIN_WAITS: u64 = 16;
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Fewer waits per second than this, such as a consumer's own commits, do not limit anything.
+const MIN_WAITS_PER_SECOND: f64 = 10.0;
+
+/// The time between two probes, which therefore cost a few percent.
+const PROBE_PERIOD: Duration = Duration::from_secs(5);
+
+/// A probe also starts when the window has shrunk by this factor, because the baseline may have
+/// risen.
+const PROBE_SHRINKAGE: f64 = 4.0;
+
+/// The first window holds one large read.
+const INITIAL_BYTES: f64 = 512.0 * 1024.0;
+const MIN_BYTES: f64 = 1024.0;
+const MAX_BYTES: f64 = 64.0 * 1024.0 * 1024.0;
+
+/// The largest changes of one adjustment.
+const GROWTH: f64 = 1.1;
+const SHRINKAGE: f64 = 0.7;
+
+/// The bounds of the debt, in seconds multiplied by the slowdown beyond the target. A surplus
+/// absorbs single slow writes, and an unrelated stall is forgiven within seconds.
+const MAX_SURPLUS: f64 = 0.1;
+const MAX_DEBT: f64 = 2.5;
+
+/// Shorter waits, in seconds, are not noticeable.
+const MIN_BASELINE: f64 = 100e-6;
+
+/// What all shards have reported so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct WriteTotals {
+    /// The number of times that a producer or an in-sync follower has waited for the device.
+    pub(super) waits: u64,
+    pub(super) wait_nanos: u64,
+    /// The bytes written to logs, except by catch-up.
+    pub(super) written_bytes: u64,
+}
+
+/// How background I/O has used the window during an interval.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Usage {
+    /// Whether a class has had more than its minimum rate.
+    pub(super) exceeds_minimum: bool,
+    pub(super) has_waited: bool,
+    pub(super) peak_bytes: u64,
+    /// The lowest slowdown that any of its classes may cause.
+    pub(super) max_slowdown: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    NoProducers,
+    /// A probe waits for the device to finish earlier work.
+    Settling,
+    Probing,
+    Limiting,
+}
+
+/// The limit on background I/O of one device.
+#[derive(Debug)]
+pub(super) struct Window {
+    pub(super) usage: Usage,
+    phase: Phase,
+    bytes: f64,
+    /// In seconds.
+    baseline: Option<f64>,
+    debt: f64,
+    write_rate: f64,
+    /// The start of the interval, and the totals at that time.
+    start: (Instant, WriteTotals),
+    check_at: Instant,
+    /// The time of the last baseline, and the window at that time.
+    last_probe: (Instant, f64),
+}
+
+impl Window {
+    pub(super) fn new(now: Instant, totals: WriteTotals) -> Self {
+        Self {
+            usage: Usage::default(),
+            phase: match totals.waits {
+                0 => Phase::NoProducers,
+                _ => Phase::Limiting,
+            },
+            bytes: INITIAL_BYTES,
+            baseline: None,
+            debt: 0.0,
+            write_rate: 0.0,
+            start: (now, totals),
+            check_at: now + INTERVAL,
+            last_probe: (now, INITIAL_BYTES),
+        }
+    }
+
+    /// Returns the mean number of bytes that may be in flight. It is zero during a probe.
+    pub(super) fn bytes(&self) -> f64 {
+        match self.phase {
+            Phase::NoProducers => f64::INFINITY,
+            Phase::Settling | Phase::Probing => 0.0,
+            Phase::Limiting => self.bytes,
+        }
+    }
+
+    /// Returns the bytes per second that were written to logs in the last interval.
+    pub(super) fn write_rate(&self) -> f64 {
+        self.write_rate
+    }
+
+    /// Returns the time before which [`Window::update`] does nothing.
+    pub(super) fn check_at(&self) -> Instant {
+        self.check_at
+    }
+
+    /// Ends the interval if it is complete.
+    pub(super) fn update(&mut self, now: Instant, totals: impl FnOnce() -> WriteTotals) {
+        if now < self.check_at {
+            return;
+        }
+        self.check_at = now + INTERVAL;
+        let (totals, (since, before)) = (totals(), self.start);
+        let (waits, elapsed) = (totals.waits - before.waits, now - since);
+        if waits < MIN_WAITS && elapsed < MAX_INTERVAL && self.phase != Phase::Settling {
+            return;
+        }
+        self.start = (now, totals);
+        let (usage, seconds) = (std::mem::take(&mut self.usage), elapsed.as_secs_f64());
+        self.write_rate = (totals.written_bytes - before.written_bytes) as f64 / seconds;
+        if self.phase == Phase::Settling && elapsed < MAX_INTERVAL {
+            self.phase = Phase::Probing;
+        } else if (waits as f64) < MIN_WAITS_PER_SECOND * seconds {
+            (self.phase, self.baseline) = (Phase::NoProducers, None);
+        } else if elapsed > PROBE_PERIOD {
+            // Without background I/O, nothing was observed, and the load may be another one now.
+            *self = Self::new(now, totals);
+        } else {
+            let nanos = totals.wait_nanos.wrapping_sub(before.wait_nanos);
+            let mean = (nanos as f64 / 1e9 / waits as f64).max(MIN_BASELINE);
+            self.observe(now, mean, seconds, usage);
+        }
+    }
+
+    fn observe(&mut self, now: Instant, mean: f64, seconds: f64, usage: Usage) {
+        // Aiming halfway leaves room for the errors of the baseline and of the adjustments.
+        let target = f64::from(usage.max_slowdown.unwrap_or(u32::MAX)).midpoint(1.0);
+        if !usage.exceeds_minimum {
+            let is_unexplained = self.baseline.is_some_and(|it| mean > target * it);
+            if is_unexplained {
+                (self.bytes, self.debt) = (self.bytes.max(self.last_probe.1), 0.0);
+            } else if self.phase == Phase::Limiting && usage.has_waited {
+                self.grow(GROWTH);
+            }
+            // One stall must not raise the baseline far, and a lower one applies at once.
+            let blend = |old: f64| old.midpoint(mean).min(1.5 * old).min(1.25 * mean);
+            self.baseline = Some(self.baseline.map_or(mean, blend));
+            (self.phase, self.last_probe) = (Phase::Limiting, (now, self.bytes));
+            return;
+        }
+        if let Some(baseline) = self.baseline {
+            self.adjust(mean / baseline, target, seconds, usage);
+        }
+        let (probed_at, probed_bytes) = self.last_probe;
+        if self.baseline.is_none()
+            || now >= probed_at + PROBE_PERIOD
+            || self.bytes * PROBE_SHRINKAGE < probed_bytes
+        {
+            self.phase = Phase::Settling;
+        }
+    }
+
+    fn adjust(&mut self, slowdown: f64, target: f64, seconds: f64, usage: Usage) {
+        self.debt = (self.debt + (slowdown - target) * seconds).clamp(-MAX_SURPLUS, MAX_DEBT);
+        if slowdown > target && self.debt > 0.0 {
+            let used = self.bytes.min(usage.peak_bytes as f64);
+            self.bytes = (used * (target / slowdown).max(SHRINKAGE)).max(MIN_BYTES);
+        } else if slowdown < target && self.debt <= 0.0 && usage.has_waited {
+            self.grow((target / slowdown).min(GROWTH));
+        }
+    }
+
+    fn grow(&mut self, factor: f64) {
+        self.bytes = (self.bytes * factor).min(MAX_BYTES);
+    }
+}
