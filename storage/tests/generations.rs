@@ -84,6 +84,18 @@ fn the_journal_recreates_a_log_with_or_without_its_folder() {
 }
 
 #[test]
+fn a_drain_does_not_recreate_a_log_that_has_moved_to_another_directory() {
+    let machine = after_crash(&with_journaled_records(12).0, 13);
+    lose_folder(&machine);
+    let storage = machine.storage.clone();
+    let (report, logs) = machine.run(async move {
+        let report = storage.drain_journal(0, now(), |_| false).await.unwrap();
+        (report, storage.directories().await.unwrap())
+    });
+    assert_eq!((report.deleted, logs), (vec![ID], Vec::new()));
+}
+
+#[test]
 fn a_missing_folder_that_had_records_is_damage() {
     let machine = Machine::new(5, small());
     let log = open_journaled_log(&machine);
@@ -142,4 +154,25 @@ fn a_truncation_ends_the_initial_generation() {
         .run(async move { log.truncate(Offset(10)).await })
         .unwrap();
     assert_eq!(recovered(&machine, 11).1.accepted_end(), Offset(10));
+}
+
+#[test]
+fn a_log_whose_start_file_was_set_aside_does_not_return_to_the_initial_generation() {
+    let (machine, log) = with_journaled_records(14);
+    machine
+        .run(async move { log.truncate(Offset(10)).await })
+        .unwrap();
+    let machine = after_crash(&machine, 15);
+    let disk = machine.disk.clone();
+    machine.run(async move {
+        let (file, kept) = (
+            folder().join("log-start"),
+            folder().join("log-start.0.unreadable"),
+        );
+        disk.rename(&file, &kept).await.unwrap();
+    });
+    let log = open_journaled_log(&machine);
+    assert_eq!(log.accepted_end(), Offset(10));
+    journal(&machine, &log);
+    assert_eq!(recovered(&machine, 16).1.accepted_end(), Offset(20));
 }

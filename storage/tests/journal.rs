@@ -262,7 +262,7 @@ const OTHER: LogId = LogId {
 
 pub(crate) fn drain(machine: &Machine) -> JournalDrainReport {
     let storage = machine.storage.clone();
-    let drained = machine.run(async move { storage.drain_journal(0, now()).await });
+    let drained = machine.run(async move { storage.drain_journal(0, now(), |_| true).await });
     drained.unwrap()
 }
 
@@ -326,7 +326,7 @@ fn a_crash_during_a_drain_loses_nothing() {
         let crashed = after_crash(&machine, 12);
         crashed.disk.crash_after(point);
         let storage = crashed.storage.clone();
-        let drained = async move { storage.drain_journal(0, now()).await.is_ok() };
+        let drained = async move { storage.drain_journal(0, now(), |_| true).await.is_ok() };
         assert!(
             crashed.tasks.block_on(drained).is_err(),
             "the crash interrupts the drain"
@@ -470,7 +470,7 @@ fn a_previously_journaled_log_joins_a_new_journal() {
     let mut machine = after_crash(&machine, 23);
     let storage = machine.storage.clone();
     machine.run(async move {
-        storage.drain_journal(0, now()).await.unwrap();
+        storage.drain_journal(0, now(), |_| true).await.unwrap();
         storage.remove_journal(0).await.unwrap();
     });
     let (log, _) = machine.restart();

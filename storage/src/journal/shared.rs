@@ -43,8 +43,8 @@ pub struct JournalDrainReport {
     /// Logs without a directory that the journal cannot recreate. They were deleted, so their
     /// records are dropped.
     pub deleted: Vec<LogId>,
-    /// Logs without a directory whose records were all in the journal. They exist again, and the
-    /// caller removes those that it knows to be deleted.
+    /// Logs without a directory whose records were all in the journal. They exist again, even if
+    /// they were deleted.
     pub recreated: Vec<LogId>,
     /// Logs whose own files are damaged or misplaced, so that nothing can be appended. The journal keeps their
     /// records, which become void if the damage is repaired without it.
@@ -174,7 +174,8 @@ impl<D: Disk> Storage<D> {
     /// Moves all records of the journal `name` into their logs' files and leaves it empty. This is
     /// needed after the number of cores changes, and for journals that no longer belong to a shard.
     /// Must be called before any log or the journal is opened. Does nothing if the journal does not
-    /// exist, and can safely be repeated after a crash.
+    /// exist, and can safely be repeated after a crash. A log without a directory is recreated only
+    /// if it `is_placed_here`, and has not moved to another data directory.
     ///
     /// # Errors
     /// [`ChangeError`] if a log or the journal could not be written, for example because the disk
@@ -184,6 +185,7 @@ impl<D: Disk> Storage<D> {
         &self,
         name: u32,
         now: Timestamp,
+        is_placed_here: impl Fn(LogId) -> bool,
     ) -> Result<JournalDrainReport, ChangeError> {
         let shared = &self.shared;
         let temporary = Shared::new(shared.disk.clone(), shared.root.clone(), shared.limits);
@@ -197,7 +199,7 @@ impl<D: Disk> Storage<D> {
             ..JournalDrainReport::default()
         };
         for id in journal.logs() {
-            match drain_log(&temporary, id, now).await? {
+            match drain_log(&temporary, id, now, is_placed_here(id)).await? {
                 DrainOutcome::Complete => drain_report.logs += 1,
                 DrainOutcome::Recreated => {
                     drain_report.recreated.push(id);
@@ -250,9 +252,11 @@ async fn drain_log<D: Disk>(
     storage: &Rc<Shared<D>>,
     id: LogId,
     now: Timestamp,
+    is_placed_here: bool,
 ) -> Result<DrainOutcome, ChangeError> {
-    let is_whole =
-        |it: Rc<Journal<D>>| it.is_initial(id) && it.first_initial_offset(id) == Some(Offset::ZERO);
+    let is_whole = |it: Rc<Journal<D>>| {
+        is_placed_here && it.is_initial(id) && it.first_initial_offset(id) == Some(Offset::ZERO)
+    };
     let (entries, outcome) = match storage.disk.list(&log_dir(&storage.root, id)).await {
         Err(error) if !error.is_not_found() => return Err(error.into()),
         // Some file systems can lose a folder that has never had a file.

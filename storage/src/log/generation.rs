@@ -13,7 +13,7 @@ use crate::layout::{LOGS_DIR, START_FILE, log_dir, moving_dir};
 use crate::planted::{Planted, is_planted};
 use crate::start_file::StartFile;
 use crate::storage::Shared;
-use crate::{ChangeError, LayoutFeature};
+use crate::{ChangeError, KeptContent, KeptFile, LayoutFeature};
 use millrace_model::{LogId, Offset};
 
 /// The generation of a log that has not recorded one. It is lower than all others.
@@ -22,6 +22,13 @@ pub(crate) const INITIAL_GENERATION: u32 = 1;
 /// Returns a generation that no earlier log with the same ID has had.
 pub(super) fn random_generation() -> u32 {
     fastrand::u32(INITIAL_GENERATION + 1..)
+}
+
+/// Whether a log-start file was set aside. It may have recorded a later generation, so the log no
+/// longer has the initial one.
+pub(super) fn has_unreadable_start(kept: &[KeptFile]) -> bool {
+    kept.iter()
+        .any(|it| it.content == KeptContent::UnreadableStart)
 }
 
 impl<D: Disk> Shared<D> {
@@ -75,7 +82,8 @@ impl<D: Disk> Log<D> {
         let (generation, is_member, has_lost_generation) = {
             let state = self.shared.state.borrow();
             let is_member = state.journal_progress.is_some();
-            (state.generation, is_member, state.has_lost_generation)
+            let is_lost = state.has_lost_generation || has_unreadable_start(&state.kept);
+            (state.generation, is_member, is_lost)
         };
         if generation != 0 && is_member {
             return Ok(());

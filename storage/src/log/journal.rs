@@ -128,6 +128,7 @@ impl<D: Disk> Log<D> {
         memory: usize,
     ) {
         let (base, next) = (run.base, run.next);
+        self.shared.storage.scheduler.record_written(range.len());
         self.add_to_tail_cache(page, memory, Run { range, base, next });
         self.begin_reserved_write(run.next);
     }

@@ -48,6 +48,25 @@ impl BlockRange {
     }
 }
 
+/// Counts a load that may wait for the I/O scheduler, until it is dropped.
+pub(super) struct BackgroundLoad<D: Disk>(Log<D>);
+
+impl<D: Disk> BackgroundLoad<D> {
+    /// Returns `None` if the current reads are urgent.
+    pub(super) fn begin(log: &Log<D>) -> Option<Self> {
+        (IoClass::of_reads() != IoClass::Urgent).then(|| {
+            log.shared.background_loads.update(|it| it + 1);
+            Self(log.clone())
+        })
+    }
+}
+
+impl<D: Disk> Drop for BackgroundLoad<D> {
+    fn drop(&mut self) {
+        self.0.shared.background_loads.update(|it| it - 1);
+    }
+}
+
 impl<D: Disk> Log<D> {
     /// Locates the block that contains `offset`, if its segment's index is in memory and the block
     /// has been written.
@@ -140,27 +159,33 @@ impl<D: Disk> Log<D> {
                 return Ok(stretch);
             }
             let block_range = self.extend_range(block, bytes);
-            match cache.load_or_wait(block_range.key, block_range.end()) {
-                LoadOrWait::Wait(changed) => changed.await,
-                LoadOrWait::Load(claim) => {
-                    let loaded = match self.load(&block_range).await {
-                        // The damage may be in a later block and not affect the requested one.
-                        Err(_) if block_range.blocks > 1 => self.load(&block).await,
-                        loaded => loaded,
-                    };
-                    let stretch = match loaded {
-                        Err(_) if self.local_start() > offset => {
-                            return Err(self.removed_error(offset));
-                        }
-                        loaded => loaded?,
-                    };
-                    // The segment was replaced in the meantime, so its blocks have moved.
-                    let Some(stretch) = stretch.map(Rc::new) else {
-                        continue;
-                    };
-                    claim.complete(Rc::clone(&stretch));
-                    return Ok(stretch);
+            // An urgent read must not wait for a load that is queued in the scheduler.
+            let may_wait =
+                IoClass::of_reads() != IoClass::Urgent || self.shared.background_loads.get() == 0;
+            let claim = match cache.load_or_wait(block_range.key, block_range.end()) {
+                LoadOrWait::Wait(changed) if may_wait => {
+                    changed.await;
+                    continue;
                 }
+                LoadOrWait::Wait(_) => None,
+                LoadOrWait::Load(claim) => Some(claim),
+            };
+            let _background = BackgroundLoad::begin(self);
+            let loaded = match self.load(&block_range).await {
+                // The damage may be in a later block and not affect the requested one.
+                Err(_) if block_range.blocks > 1 => self.load(&block).await,
+                loaded => loaded,
+            };
+            let stretch = match loaded {
+                Err(_) if self.local_start() > offset => return Err(self.removed_error(offset)),
+                loaded => loaded?,
+            };
+            // Otherwise the segment was replaced in the meantime, so its blocks have moved.
+            if let Some(stretch) = stretch.map(Rc::new) {
+                if let Some(claim) = claim {
+                    claim.complete(Rc::clone(&stretch));
+                }
+                return Ok(stretch);
             }
         }
     }

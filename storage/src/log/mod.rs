@@ -219,6 +219,8 @@ pub(crate) struct LogShared<D: Disk> {
     number: Cell<u64>,
     /// Whether an index is being read ahead.
     is_prefetching_index: Cell<bool>,
+    /// The loads that have claimed blocks in the cache and may wait for the I/O scheduler.
+    background_loads: Cell<u32>,
     cursors: RefCell<cursors::Cursors>,
     dir: Switchable<PathBuf>,
     state: RefCell<State<D>>,
@@ -313,6 +315,7 @@ impl<D: Disk> Log<D> {
             dir: Switchable::new(dir),
             number: Cell::new(storage.next_instance_number()),
             is_prefetching_index: Cell::new(false),
+            background_loads: Cell::new(0),
             cursors: RefCell::default(),
             tail: storage.tails.tail(written),
             storage: Switchable::new(Rc::clone(storage)),

@@ -1,7 +1,7 @@
 //! Read-ahead, so that a sequential reader finds its next data in memory or already loading.
 
 use super::Log;
-use super::load::{BlockRange, STRETCH_LEN};
+use super::load::{BackgroundLoad, BlockRange, STRETCH_LEN};
 use crate::IoClass;
 use crate::cache::{LoadClaim, LoadOrWait, ReadAheadReservation};
 use crate::disk::Disk;
@@ -49,8 +49,11 @@ impl<D: Disk> Log<D> {
                 else {
                     return;
                 };
-                let log = self.clone();
-                let load = async move { log.load_ahead(block_range, reservation, claim).await };
+                let (log, background) = (self.clone(), BackgroundLoad::begin(self));
+                let load = async move {
+                    log.load_ahead(block_range, reservation, claim).await;
+                    drop(background);
+                };
                 spawner(Box::pin(IoClass::of_reads().for_reads(load)));
             }
             ahead += block_range.len();

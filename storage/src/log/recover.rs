@@ -12,7 +12,7 @@ mod seals;
 mod skip_damage;
 mod tail;
 
-use super::generation::INITIAL_GENERATION;
+use super::generation::{INITIAL_GENERATION, has_unreadable_start};
 use super::removal::{Disposal, Extent, Proof};
 use super::repair::ScanResult;
 use super::seal::SegmentEnd;
@@ -124,7 +124,8 @@ pub(crate) async fn recover<D: Disk>(
     let bases = recovery.list().await?;
     recovery.read_start_file().await?;
     let has_initial_runs = || storage.journal().is_some_and(|it| it.is_initial(id));
-    if recovery.start.generation == 0 && !recovery.has_lost_start && has_initial_runs() {
+    let is_unknown = recovery.has_lost_start || has_unreadable_start(&recovery.kept);
+    if recovery.start.generation == 0 && !is_unknown && has_initial_runs() {
         recovery.start.generation = INITIAL_GENERATION;
     }
     recovery.read_lost_file().await?;

@@ -8,6 +8,7 @@ use super::recover::InvalidTail;
 use super::relocate::PauseState;
 use super::set_aside::TruncationBackup;
 use super::tiers::Tiering;
+use crate::IoClass;
 use crate::Latch;
 use crate::appender::{Appender, WriteHeaderState};
 use crate::disk::Disk;
@@ -119,6 +120,8 @@ pub(crate) struct State<D: Disk> {
     pub(crate) streams_writes: bool,
     /// See [`crate::Log::set_bulk_writes`].
     pub(crate) writes_in_bulk: bool,
+    /// The class of the log's writes, of which only a follower's catch-up is not urgent.
+    pub(crate) write_class: IoClass,
     /// A flush waits for the writer, which syncs each write until this offset is durable.
     pub(super) flush_end: Offset,
     /// The tasks that wait for the writer to finish. Meanwhile, only one frame may be pending.
@@ -197,6 +200,7 @@ impl<D: Disk> State<D> {
             acked_floor: recovered.appender.durable(),
             streams_writes: false,
             writes_in_bulk: false,
+            write_class: IoClass::Urgent,
             flush_end: Offset::ZERO,
             drain_requests: 0,
             reserved_end: Offset::ZERO,

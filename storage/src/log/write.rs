@@ -25,6 +25,15 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow_mut().writes_in_bulk = in_bulk;
     }
 
+    /// Sets whether the writes wait for the I/O scheduler, which suits only a replica that no
+    /// producer depends on.
+    pub fn set_catching_up(&self, is_catching_up: bool) {
+        self.shared.state.borrow_mut().write_class = match is_catching_up {
+            true => IoClass::CatchUp,
+            false => IoClass::Urgent,
+        };
+    }
+
     /// Reports to the device's scheduler how long a producer or a leader has waited for this log to
     /// make a batch durable.
     #[cfg(feature = "files")]
@@ -89,7 +98,7 @@ impl<D: Disk> Log<D> {
     pub(super) async fn drain_up_to(&self, max: usize, last_block: LastBlock) {
         for _ in 0..max {
             let scheduler = &self.shared.storage.scheduler;
-            let is_catching_up = self.shared.state.borrow().writes_in_bulk;
+            let is_catching_up = self.shared.state.borrow().write_class == IoClass::CatchUp;
             let _permit = match is_catching_up && self.pending_bytes() > 0 {
                 true => {
                     let len = self
@@ -102,9 +111,10 @@ impl<D: Disk> Log<D> {
             if self.must_park() {
                 self.park_writer().await;
             }
+            let unjournaled_bytes = self.volatile_bytes();
             let Some(write) = self.submit() else { break };
             if !is_catching_up {
-                scheduler.record_written(write.page.as_ref().len());
+                scheduler.record_written(unjournaled_bytes.min(write.frames.len()));
             }
             let written = match self.execute(&write, last_block).await {
                 Ok(()) => self.sync_if_needed().await,

@@ -85,12 +85,13 @@ const fn weight(class: IoClass) -> u64 {
     }
 }
 
-/// Returns the bytes per second that a class gets in any case. A follower and the journal must be
-/// faster than the producers, or they would never finish.
+/// Returns the bytes per second that a class gets in any case. Work that follows the end of a log
+/// must be faster than the producers, or it would never finish.
 fn min_rate(class: IoClass, write_rate: f64) -> f64 {
     match class {
         IoClass::CatchUp => 16.0 * MIB + 2.0 * write_rate,
         IoClass::Destage => 8.0 * MIB + 2.0 * write_rate,
+        IoClass::Move | IoClass::Upload => 4.0 * MIB + 1.25 * write_rate,
         IoClass::Read => 8.0 * MIB,
         _ => 4.0 * MIB,
     }

@@ -141,7 +141,7 @@ impl IoScheduler {
         }
     }
 
-    /// Records a write to a log that is not catching up.
+    /// Records new bytes of a log that is not catching up.
     pub(crate) fn record_written(&self, len: usize) {
         if let Some(totals) = self.totals() {
             add(&totals.written_bytes, len as u64);

@@ -50,7 +50,7 @@ pub(super) struct WriteTotals {
     /// The number of times that a producer or an in-sync follower has waited for the device.
     pub(super) waits: u64,
     pub(super) wait_nanos: u64,
-    /// The bytes written to logs, except by catch-up.
+    /// The bytes that were added to logs, except by catch-up.
     pub(super) written_bytes: u64,
 }
 

@@ -179,7 +179,7 @@ impl Journals {
         let (names, mut is_empty) = (storage.journals().await?, true);
         for name in &names {
             let drained = storage
-                .drain_journal(*name, incarnation.world.now())
+                .drain_journal(*name, incarnation.world.now(), |_| true)
                 .await?;
             trace!(incarnation.world, "journal {name}: {drained:?}");
             is_empty &= drained.damaged.is_empty();

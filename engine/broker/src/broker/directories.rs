@@ -90,9 +90,12 @@ pub(super) async fn has_logs(directories: &[DirectoryParts]) -> bool {
 }
 
 /// Drains the journals of other shard counts. Must run before any shard opens a log.
-pub(super) async fn drain_journals(directories: &[DirectoryParts]) -> Result<(), JournalError> {
+pub(super) async fn drain_journals(
+    inputs: &ShardInputs,
+    directories: &[DirectoryParts],
+) -> Result<(), JournalError> {
     for directory in online(directories) {
-        let drained = journal::drain_others(&directory.storage, &directory.journal).await;
+        let drained = journal::drain_others(directory, &inputs.directories).await;
         drained.or_else(|error| take_offline(directory, error))?;
     }
     Ok(())

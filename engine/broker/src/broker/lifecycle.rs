@@ -380,7 +380,7 @@ async fn load_metadata(
             // No shard has opened a log yet.
             let (storage, is_standalone) = (&directories[0].storage, inputs.peer.is_none());
             restore_clock(&inputs.clock, &inputs.config, storage, is_standalone).await;
-            directories::drain_journals(directories).await?;
+            directories::drain_journals(inputs, directories).await?;
             for member in members {
                 // A failed shard reports its own error.
                 let _ = member.send(initial_metadata.clone());

@@ -269,6 +269,15 @@ async fn gather(shard: Rc<Shard>, report: HistReport) -> Result<Document, PageEr
             let counts = Counts::from(&latency).since(&before);
             document.requests.insert(api.to_owned(), counts);
         }
+        for (class, waits) in latencies.io_waits() {
+            time_slice.proceed().await;
+            let before = base
+                .as_ref()
+                .map(|it| it.io_wait(class))
+                .unwrap_or_default();
+            let counts = Counts::from(&waits).since(&before);
+            document.background_io.insert(class.to_owned(), counts);
+        }
     }
     if report.per_shard {
         shard.gather().await;

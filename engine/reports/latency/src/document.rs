@@ -34,6 +34,9 @@ pub struct Document {
     /// The latencies of Kafka requests by API. Empty if one stage or topic was requested.
     #[serde(default)]
     pub requests: BTreeMap<String, Counts>,
+    /// The waits of background I/O for its turn, by class. Empty if one stage or topic was requested.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub background_io: BTreeMap<String, Counts>,
     /// The brokers that the report covers.
     #[serde(default)]
     pub brokers: Coverage,
@@ -123,11 +126,13 @@ impl Document {
                 None => self.stages.push(other_stage.clone()),
             }
         }
-        for (api, other_stage) in &other.requests {
-            self.requests
-                .entry(api.clone())
-                .or_default()
-                .merge(other_stage);
+        for (rows, others) in [
+            (&mut self.requests, &other.requests),
+            (&mut self.background_io, &other.background_io),
+        ] {
+            for (name, counts) in others {
+                rows.entry(name.clone()).or_default().merge(counts);
+            }
         }
         self.breakdown.merge(&other.breakdown);
         self.brokers.merge(&other.brokers);
@@ -155,6 +160,7 @@ impl Document {
         let stages = self.stages.iter().chain(shards).map(|it| &it.latency);
         stages
             .chain(self.requests.values())
+            .chain(self.background_io.values())
             .map(|it| it.counts.len())
             .sum()
     }
@@ -184,10 +190,15 @@ impl Document {
             }
         };
         let empty = Counts::default();
-        let requests = self.requests.iter().map(|(api, counts)| {
-            let earlier = before.requests.get(api).unwrap_or(&empty);
-            (api.clone(), counts.since(earlier))
-        });
+        let rows_since = |rows: &BTreeMap<String, Counts>, before: &BTreeMap<String, Counts>| {
+            let since = |(name, counts): (&String, &Counts)| {
+                (
+                    name.clone(),
+                    counts.since(before.get(name).unwrap_or(&empty)),
+                )
+            };
+            rows.iter().map(since).collect()
+        };
         let seconds = (self.uptime_seconds - before.uptime_seconds).max(0.0);
         Self {
             version: self.version,
@@ -201,7 +212,8 @@ impl Document {
                 true => self.breakdown.since(&before.breakdown),
                 false => Breakdown::default(),
             },
-            requests: requests.collect(),
+            requests: rows_since(&self.requests, &before.requests),
+            background_io: rows_since(&self.background_io, &before.background_io),
             brokers: self.brokers.since(&before.brokers, seconds),
         }
     }
@@ -229,8 +241,12 @@ impl Document {
     /// Returns the name and latencies of each Kafka API that has samples.
     #[must_use]
     pub fn request_rows(&self) -> Vec<(&str, &Counts)> {
-        let used = self.requests.iter().filter(|(_, it)| !it.is_empty());
-        used.map(|(api, counts)| (api.as_str(), counts)).collect()
+        used_rows(&self.requests)
+    }
+
+    /// Returns the name and waits of each class of background I/O that has samples.
+    pub(crate) fn background_io_rows(&self) -> Vec<(&str, &Counts)> {
+        used_rows(&self.background_io)
     }
 
     /// Returns the stages and the Kafka APIs that have samples.
@@ -257,6 +273,11 @@ impl Document {
     }
 }
 
+fn used_rows(rows: &BTreeMap<String, Counts>) -> Vec<(&str, &Counts)> {
+    let used = rows.iter().filter(|(_, it)| !it.is_empty());
+    used.map(|(name, counts)| (name.as_str(), counts)).collect()
+}
+
 /// Formats the document as text tables.
 impl fmt::Display for Document {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -264,9 +285,13 @@ impl fmt::Display for Document {
         write!(f, "{}", self.brokers)?;
         f.write_str(&table("stage", &stage_rows(&self.stages)))?;
         write!(f, "{}", self.breakdown)?;
-        let requests = self.request_rows();
-        if !requests.is_empty() {
-            write!(f, "\n{}", table("Kafka API", &requests))?;
+        for (title, rows) in [
+            ("Kafka API", self.request_rows()),
+            ("I/O wait", self.background_io_rows()),
+        ] {
+            if !rows.is_empty() {
+                write!(f, "\n{}", table(title, &rows))?;
+            }
         }
         for shard in &self.shards {
             writeln!(f, "\nshard {} of broker {}", shard.shard, shard.broker)?;

@@ -41,6 +41,7 @@ pub fn page(documents: &[Document]) -> String {
         table(&mut out, "stage", &stage_rows(&document.stages));
         breakdown(&mut out, &document.breakdown.bands());
         table(&mut out, "Kafka API", &document.request_rows());
+        table(&mut out, "I/O wait", &document.background_io_rows());
         for shard in &document.shards {
             let _ = writeln!(
                 out,

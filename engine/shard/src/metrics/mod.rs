@@ -35,7 +35,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use io::IoWaits;
 use millrace_latency::Counts;
 pub use millrace_latency::attribution::Event;
 pub use millrace_latency::history::Traffic;
@@ -90,7 +89,7 @@ struct Inner {
     stages: StageRecorder,
     topics: TopicTotals,
     slow: SlowBatches,
-    io: RefCell<IoWaits>,
+    io_bytes: [Cell<u64>; IoClass::BACKGROUND.len()],
     attribution: Attribution,
 }
 
@@ -108,7 +107,7 @@ impl ShardMetrics {
             stages: StageRecorder::new(),
             topics: TopicTotals::default(),
             slow: SlowBatches::default(),
-            io: RefCell::default(),
+            io_bytes: Default::default(),
             attribution: Attribution::default(),
         };
         Self {
@@ -139,7 +138,9 @@ impl ShardMetrics {
 
     /// Records that a background operation of `len` bytes starts after it has waited for its turn.
     pub(crate) fn record_io(&self, class: IoClass, len: usize, wait: std::time::Duration) {
-        self.inner.io.borrow_mut().record(class, len, wait);
+        self.inner.io_bytes[class as usize].update(|it| it + len as u64);
+        let nanos = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX);
+        self.inner.stages.record_io_wait(class.name(), nanos);
     }
 
     /// Sets a gauge.
@@ -323,7 +324,8 @@ impl ShardMetrics {
             logins: self.inner.logins.borrow().clone(),
             denied_operations: self.inner.denied_operations.borrow().clone(),
             stages: self.inner.stages.all(),
-            io: self.inner.io.borrow().clone(),
+            io_bytes: self.inner.io_bytes.each_ref().map(Cell::get),
+            io_waits: self.inner.stages.io_waits(),
             topics: Vec::new(),
             pauses: PauseTotals::default(),
         }
@@ -350,7 +352,8 @@ pub struct ShardSnapshot {
     logins: Vec<((&'static str, bool), u64)>,
     denied_operations: Vec<(&'static str, u64)>,
     stages: [Latency; Stage::COUNT],
-    io: IoWaits,
+    io_bytes: [u64; IoClass::BACKGROUND.len()],
+    io_waits: Vec<(&'static str, Latency)>,
     /// The traffic by topic name. It is filled in by the shard, which knows the names.
     pub topics: Vec<(Arc<str>, Traffic)>,
     /// The pauses, which the shard also fills in.

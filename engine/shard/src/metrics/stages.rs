@@ -7,7 +7,8 @@
 //! A topic is also recorded separately from the first query for it until [`WATCH_TIME`] after the
 //! last. Topic histograms are coarser and limited in number.
 //!
-//! **Invariant:** recording reads no clock, and allocates only for the first request of a Kafka API.
+//! **Invariant:** recording reads no clock, and allocates only for the first sample of a Kafka API or
+//! a class of I/O.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -43,6 +44,7 @@ pub struct LatencySnapshot {
     stages: [PackedLatency; Stage::COUNT],
     breakdown: Breakdown,
     requests: Vec<(&'static str, PackedLatency)>,
+    io_waits: Vec<(&'static str, PackedLatency)>,
 }
 
 #[derive(Debug)]
@@ -64,6 +66,8 @@ pub struct StageRecorder {
     watched: RefCell<Vec<WatchedTopic>>,
     /// The latencies of Kafka requests by API, in order of first occurrence.
     requests: RefCell<Vec<(&'static str, Latency)>>,
+    /// The waits of background I/O by class, in the same order.
+    io_waits: RefCell<Vec<(&'static str, Latency)>>,
     minutes: RefCell<VecDeque<Rc<LatencySnapshot>>>,
     /// Activity since the last snapshot.
     in_minute: Activity,
@@ -107,6 +111,7 @@ impl StageRecorder {
             all_topics: RefCell::new(Series::new(Latency::fine)),
             watched: RefCell::default(),
             requests: RefCell::default(),
+            io_waits: RefCell::default(),
             minutes: RefCell::default(),
             in_minute: Activity::default(),
             in_step: Activity::default(),
@@ -135,14 +140,18 @@ impl StageRecorder {
     }
 
     pub(super) fn record_request(&self, api: &'static str, nanos: u64) {
-        let mut requests = self.requests.borrow_mut();
-        let existing = requests.iter().position(|(existing, _)| *existing == api);
-        let at = existing.unwrap_or_else(|| {
-            requests.push((api, Latency::coarse()));
-            requests.len() - 1
-        });
-        requests[at].1.record(nanos, 1);
+        record_named(&mut self.requests.borrow_mut(), api, nanos);
         self.in_minute.record();
+    }
+
+    pub(super) fn record_io_wait(&self, class: &'static str, nanos: u64) {
+        record_named(&mut self.io_waits.borrow_mut(), class, nanos);
+        self.in_minute.record();
+    }
+
+    /// Returns the waits of background I/O since startup, by class.
+    pub fn io_waits(&self) -> Vec<(&'static str, Latency)> {
+        self.io_waits.borrow().clone()
     }
 
     pub(super) fn all(&self) -> [Latency; Stage::COUNT] {
@@ -203,10 +212,15 @@ impl StageRecorder {
     pub(crate) async fn rotate_minute(&self, now: Instant) {
         self.in_minute.is_active.set(false);
         let mut time_slice = TimeSlice::default();
-        let mut requests = Vec::new();
-        for (api, latency) in self.requests() {
-            requests.push((api, PackedLatency::from(&latency)));
-            time_slice.proceed().await;
+        let (mut requests, mut io_waits) = (Vec::new(), Vec::new());
+        for (packed, rows) in [
+            (&mut requests, self.requests()),
+            (&mut io_waits, self.io_waits()),
+        ] {
+            for (name, latency) in rows {
+                packed.push((name, PackedLatency::from(&latency)));
+                time_slice.proceed().await;
+            }
         }
         let mut stages: [PackedLatency; Stage::COUNT] = Default::default();
         for (at, copy) in stages.iter_mut().enumerate() {
@@ -219,6 +233,7 @@ impl StageRecorder {
             stages,
             breakdown,
             requests,
+            io_waits,
         });
     }
 
@@ -289,7 +304,22 @@ impl StageRecorder {
     }
 }
 
+fn record_named(rows: &mut Vec<(&'static str, Latency)>, name: &'static str, nanos: u64) {
+    let existing = rows.iter().position(|(existing, _)| *existing == name);
+    let at = existing.unwrap_or_else(|| {
+        rows.push((name, Latency::coarse()));
+        rows.len() - 1
+    });
+    rows[at].1.record(nanos, 1);
+}
+
 impl LatencySnapshot {
+    /// Returns the cumulative waits of a class of I/O at the time of the snapshot.
+    pub fn io_wait(&self, class: &str) -> Counts {
+        let entry = self.io_waits.iter().find(|(entry, _)| *entry == class);
+        entry.map_or_else(Counts::default, |(_, packed)| packed.into())
+    }
+
     /// Returns the cumulative breakdown of writes at the time of the snapshot.
     pub fn breakdown(&self) -> &Breakdown {
         &self.breakdown
@@ -321,6 +351,7 @@ mod tests {
             stages: std::array::from_fn(|at| recorder.packed(at)),
             breakdown: recorder.breakdown(None),
             requests: Vec::new(),
+            io_waits: Vec::new(),
         });
     }
 

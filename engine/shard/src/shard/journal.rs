@@ -14,8 +14,7 @@ use millrace_config::data_dir::DirectorySet;
 use millrace_macros::boxed;
 use millrace_model::{LeaderEpoch, LogId, ShardId};
 use millrace_runtime::{random, sleep};
-use millrace_storage::disk::ShardDisk;
-use millrace_storage::{JournalGrowth, JournalPlan, LayoutFeature, Storage};
+use millrace_storage::{JournalGrowth, JournalPlan, LayoutFeature};
 
 use super::Shard;
 use super::opening::remove_files_in;
@@ -96,9 +95,11 @@ fn plan(group: &JournalGroup, epoch: LeaderEpoch, memory: usize) -> JournalPlan 
 /// and removes them. Must run before any log is opened.
 #[boxed]
 pub async fn drain_others(
-    storage: &Storage<ShardDisk>,
-    group: &JournalGroup,
+    directory: &DirectoryParts,
+    set: &DirectorySet,
 ) -> Result<(), JournalError> {
+    let (storage, group) = (&directory.storage, &directory.journal);
+    let is_placed_here = |log| set.directory_of(log) == Some(directory.state.index());
     let journals = storage.journals().await.map_err(JournalError::from_error)?;
     for journal in journals {
         if group.is_current(journal) {
@@ -108,11 +109,14 @@ pub async fn drain_others(
             };
             millrace_log::error!(journal, %log, "the journal is misplaced: it has the records of logs that use another one");
         }
-        let drained = storage.drain_journal(journal, clock::timestamp()).await;
+        let drained = storage
+            .drain_journal(journal, clock::timestamp(), is_placed_here)
+            .await;
         let drained = drained.map_err(JournalError::from_error)?;
         millrace_log::info!(
             journal,
             logs = drained.logs,
+            recreated = drained.recreated.len(),
             "moved the records of a journal for other shards or another release to their logs"
         );
         if drained.is_damaged {

@@ -103,7 +103,7 @@ impl Producer {
     /// Sends all queued records immediately and waits until each has succeeded or failed; the
     /// deliveries report which. With [`crate::Acks::None`], waits until the broker has read them.
     pub async fn flush(&self) {
-        topic_writer::flush(std::slice::from_ref(&self.writer)).await;
+        topic_writer::flush(&self.writer.sender, || vec![&self.writer]).await;
     }
 
     /// Returns a receiver for errors that are being retried, such as a full disk. Deliveries report

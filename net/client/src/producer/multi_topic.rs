@@ -87,7 +87,7 @@ impl MultiTopicProducer {
 
     /// See [`crate::Producer::flush`].
     pub async fn flush(&self) {
-        topic_writer::flush(&self.writers()).await;
+        topic_writer::flush(&self.sender, || self.writers()).await;
     }
 
     /// Calls [`Self::flush`] and drops the producer.

@@ -169,12 +169,14 @@ impl TopicWriter {
     }
 }
 
-/// Sends all queued records of these topics, which must be all of one producer, and
-/// waits until each has succeeded or failed.
-pub(super) async fn flush(writers: &[impl AsRef<TopicWriter>]) {
-    let Some(first) = writers.first() else { return };
-    let (completed, mut receipts) = (first.as_ref().sender.flushes.begin(), Vec::new());
-    for writer in writers.iter().map(AsRef::as_ref) {
+/// Sends all queued records of a producer, and waits until each has succeeded or failed. `writers`
+/// returns all of its topics.
+pub(super) async fn flush<W: AsRef<TopicWriter>>(
+    sender: &Sender,
+    writers: impl FnOnce() -> Vec<W>,
+) {
+    let (completed, mut receipts) = (sender.flushes.begin(), Vec::new());
+    for writer in writers().iter().map(AsRef::as_ref) {
         let needs_receipt = writer.sender.options.acks == Acks::None;
         for mailbox in writer.mailboxes.iter() {
             let mut inbox = mailbox.inbox();

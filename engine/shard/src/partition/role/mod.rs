@@ -343,6 +343,11 @@ impl Partition {
         };
         if role.in_bulk.replace(in_bulk) != in_bulk {
             self.log.set_bulk_writes(in_bulk);
+            self.log.set_catching_up(false);
+        }
+        if in_bulk {
+            // Producers wait for a follower in the ISR, however far behind it is.
+            self.log.set_catching_up(!role.in_sync.get());
         }
         let moved = role.high_watermark.replace(high_watermark) != high_watermark;
         let has_role_changed = role.leading_epoch.replace(leadership) != leadership;
