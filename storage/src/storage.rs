@@ -19,7 +19,7 @@ use crate::space::ZERO_WRITE;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::tail::TailPool;
 use crate::watch::Gate;
-use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
+use millrace_model::{BrokerId, LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -106,6 +106,7 @@ pub(crate) struct Shared<D: Disk> {
     /// See [`Storage::record_undrained_journal`].
     pub(crate) has_undrained_journal: Cell<bool>,
     pub(crate) scheduler: IoScheduler,
+    pub(crate) broker: Cell<BrokerId>,
     pub(crate) spawner: RefCell<Option<Spawner>>,
     zeros: RefCell<Option<D::Page>>,
     /// The number of logs that are currently writing zeros.
@@ -141,6 +142,7 @@ impl<D: Disk> Shared<D> {
             journal: RefCell::default(),
             has_undrained_journal: Cell::default(),
             scheduler: IoScheduler::default(),
+            broker: Cell::new(BrokerId(0)),
             spawner: RefCell::default(),
             zeros: RefCell::default(),
             zeroing: Cell::default(),
@@ -166,6 +168,11 @@ impl<D: Disk> Shared<D> {
         buf.as_mut()[..bytes.len()].copy_from_slice(bytes);
         buf.as_mut()[bytes.len()..len].fill(0);
         self.disk.freeze(buf, len)
+    }
+
+    /// Returns the number with which this broker marks runs in the journal.
+    pub(crate) fn broker(&self) -> u32 {
+        self.broker.get().0
     }
 
     pub(crate) fn leave_journal(&self) {
@@ -226,6 +233,12 @@ impl<D: Disk> Storage<D> {
         Self {
             shared: Rc::new(shared),
         }
+    }
+
+    /// Sets the broker that owns the directory, so that another broker's journal is not replayed.
+    /// Must be called before a journal is opened or drained.
+    pub fn set_broker(&self, broker: BrokerId) {
+        self.shared.broker.set(broker);
     }
 
     /// Sets the spawner for read-ahead tasks. Read-ahead is disabled until this is called.

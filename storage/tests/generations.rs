@@ -116,7 +116,7 @@ fn a_crash_at_any_point_of_a_recreation_never_brings_the_deleted_log_back() {
         machine.disk.crash_after(points);
         let (storage, settings) = (machine.storage.clone(), machine.settings.clone());
         let opening = async move { storage.open_log(ID, settings, LeaderEpoch(1), now()).await };
-        let is_complete = machine.run(opening).is_ok() && !machine.disk.is_crashed();
+        let is_complete = machine.tasks.block_on(opening).is_ok();
 
         let machine = after_crash(&machine, points);
         open_journal(&machine);

@@ -177,8 +177,17 @@ fn a_full_journal_falls_back_to_direct_writes() {
 
 #[test]
 fn another_brokers_journal_is_not_replayed() {
+    ignores_another_brokers_journal(open_journaled_log, 0);
+    ignores_another_brokers_journal(open_with_recorded_generation, 5);
+}
+
+/// Runs of the initial generation are recognized as foreign when the journal is read.
+fn ignores_another_brokers_journal(open: fn(&Machine) -> Log<MemoryDisk>, kept_runs: usize) {
     let other_machine = Machine::new(31, small());
-    let log = open_journaled_log(&other_machine);
+    other_machine
+        .storage
+        .set_broker(millrace_model::BrokerId(2));
+    let log = open(&other_machine);
     for _ in 0..5 {
         journal(&other_machine, &log);
     }
@@ -202,7 +211,7 @@ fn another_brokers_journal_is_not_replayed() {
             .unwrap();
         file.write_at(&page, 0).await.unwrap();
     });
-    assert_eq!(runs(&machine), 5);
+    assert_eq!(runs(&machine), kept_runs);
     let (log, _) = machine.open();
     assert_eq!(machine.records(&log, Offset(0)), expected(0..10));
     assert_eq!(log.accepted_end(), Offset(10));

@@ -310,6 +310,8 @@ pub(crate) struct JournalRun {
     pub(crate) next: Offset,
     /// Everything below was durable in the log's own files when this was written.
     pub(crate) in_log: Offset,
+    /// In the initial generation, which all replicas share, the broker that wrote it. Otherwise 0.
+    pub(crate) broker: u32,
 }
 
 impl JournalRun {
@@ -324,6 +326,7 @@ impl JournalRun {
         out[40..48].copy_from_slice(&self.next.0.to_le_bytes());
         out[48..56].copy_from_slice(&self.in_log.0.to_le_bytes());
         out[56..60].copy_from_slice(&as_u32(frames_len).to_le_bytes());
+        out[60..64].copy_from_slice(&self.broker.to_le_bytes());
         out
     }
 
@@ -349,7 +352,7 @@ impl JournalRun {
         let generation = decoder.u32()?;
         let (base, next) = (Offset(decoder.u64()?), Offset(decoder.u64()?));
         let in_log = Offset(decoder.u64()?);
-        let len = decoder.u32()? as usize;
+        let (len, broker) = (decoder.u32()? as usize, decoder.u32()?);
         let is_valid = generation != 0 && in_log <= base && base < next;
         if !is_valid || len < HEADER_LEN || !len.is_multiple_of(FRAME_ALIGN) {
             return Err(DecodeError::Content("invalid run header"));
@@ -363,6 +366,7 @@ impl JournalRun {
             base,
             next,
             in_log,
+            broker,
         };
         Ok((run, len))
     }
@@ -393,6 +397,7 @@ mod tests {
 
     fn run() -> JournalRun {
         JournalRun {
+            broker: 0,
             log: LogId {
                 topic: TopicId([9; 16]),
                 partition: PartitionId(3),

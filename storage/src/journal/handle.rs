@@ -26,6 +26,8 @@ use std::sync::{Arc, OnceLock};
 pub struct JournalReport {
     /// Runs of frames that may not be in their logs yet.
     pub runs: usize,
+    /// Runs that another broker has written, and that are ignored.
+    pub foreign_runs: usize,
     /// Whether acknowledged records are missing from the journal. A log with later records in it is
     /// latched when opened; for other logs the loss cannot be detected.
     pub is_damaged: bool,
@@ -94,14 +96,23 @@ impl Core {
         opened: OpenedJournal<D>,
         epoch: u32,
         shards: u32,
+        broker: u32,
     ) -> (D::File, Arc<Self>, JournalReport) {
         let OpenedJournal {
             file,
             label,
-            recovered,
+            mut recovered,
         } = opened;
+        let mut foreign_runs = 0;
+        for write in &mut recovered.writes {
+            let is_foreign = |it: &mut LocatedRun| {
+                it.run.generation == INITIAL_GENERATION && it.run.broker != broker
+            };
+            foreign_runs += write.runs.extract_if(.., is_foreign).count();
+        }
         let report = JournalReport {
             runs: recovered.writes.iter().map(|write| write.runs.len()).sum(),
+            foreign_runs,
             is_damaged: recovered.is_damaged,
         };
         let core = Self {
@@ -142,7 +153,8 @@ impl<D: Disk> Journal<D> {
         let opened = file::open_or_create(storage, name, plan)
             .await
             .map(|opened| {
-                let (file, core, report) = Core::new(opened, plan.epoch, shared.shards);
+                let (file, core, report) =
+                    Core::new(opened, plan.epoch, shared.shards, storage.broker());
                 shared.core.get_or_init(|| Arc::clone(&core));
                 (Self::new(file, core, owns), report)
             });
@@ -156,7 +168,7 @@ impl<D: Disk> Journal<D> {
         name: u32,
     ) -> Result<Option<(Self, JournalReport)>, DiskError> {
         let opened = file::open(storage, name).await?;
-        let opened = opened.map(|opened| Core::new(opened, 0, 1));
+        let opened = opened.map(|opened| Core::new(opened, 0, 1, storage.broker()));
         Ok(opened.map(|(file, core, report)| (Self::new(file, core, |_| true), report)))
     }
 

@@ -432,6 +432,7 @@ mod tests {
                     base: Offset(serial),
                     next: Offset(serial + 1),
                     in_log: Offset::ZERO,
+                    broker: 0,
                 },
                 frames: 0..100,
             };

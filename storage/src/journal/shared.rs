@@ -49,6 +49,8 @@ pub struct JournalDrainReport {
     /// Logs whose own files are damaged or misplaced, so that nothing can be appended. The journal keeps their
     /// records, which become void if the damage is repaired without it.
     pub damaged: Vec<LogId>,
+    /// See [`JournalReport::foreign_runs`].
+    pub foreign_runs: usize,
     /// See [`JournalReport::is_damaged`].
     pub is_damaged: bool,
 }
@@ -189,6 +191,7 @@ impl<D: Disk> Storage<D> {
     ) -> Result<JournalDrainReport, ChangeError> {
         let shared = &self.shared;
         let temporary = Shared::new(shared.disk.clone(), shared.root.clone(), shared.limits);
+        temporary.broker.set(shared.broker.get());
         let Some((journal, report)) = Journal::open_existing(&temporary, name).await? else {
             return Ok(JournalDrainReport::default());
         };
@@ -196,6 +199,7 @@ impl<D: Disk> Storage<D> {
         temporary.set_journal(Rc::clone(&journal));
         let mut drain_report = JournalDrainReport {
             is_damaged: report.is_damaged,
+            foreign_runs: report.foreign_runs,
             ..JournalDrainReport::default()
         };
         for id in journal.logs() {

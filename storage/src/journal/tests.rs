@@ -53,6 +53,7 @@ impl Model {
             let base = Offset(self.rng.u64(..1000));
             run_at.push(bytes.len());
             let run = JournalRun {
+                broker: 0,
                 log,
                 generation: 1,
                 base,

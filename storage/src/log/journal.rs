@@ -9,6 +9,7 @@
 //! becomes durable no later.
 
 use super::Log;
+use super::generation::INITIAL_GENERATION;
 use super::recover::write_lost_file;
 use super::relocate::PauseState;
 use super::state::State;
@@ -105,6 +106,10 @@ impl<D: Disk> Log<D> {
             base: state.appender.next_to_journal(),
             next: state.appender.accepted().offset,
             in_log: state.appender.in_log(),
+            broker: match state.generation {
+                INITIAL_GENERATION => self.shared.storage.broker(),
+                _ => 0,
+            },
         };
         let progress = state.journal_progress.clone();
         (run, progress.expect("the log uses the journal"))

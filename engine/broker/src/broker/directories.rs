@@ -62,6 +62,7 @@ pub(super) fn assemble(inputs: &ShardInputs, disks: Vec<ShardDisk>) -> Vec<Direc
             None => storage(disk.clone(), &inputs.config, inputs.shards),
             Some(first) => first.storage.sibling(disk.clone(), state.path().to_owned()),
         };
+        storage.set_broker(inputs.broker);
         all_parts.push(DirectoryParts {
             state: Arc::clone(state),
             disk,

@@ -23,6 +23,10 @@ pub(crate) struct Shared<D> {
 }
 
 impl<D: Disk> Shared<D> {
+    pub(crate) fn broker(&self) -> u32 {
+        0
+    }
+
     pub(crate) fn page_of(&self, bytes: &[u8]) -> D::Page {
         let len = bytes.len().next_multiple_of(BLOCK_LEN);
         let mut buffer = self.disk.buffer(len);
@@ -109,6 +113,7 @@ impl<D: Disk> Log<D> {
     pub(crate) fn copy_for_journal(&self, out: &mut Vec<u8>) -> (JournalRun, Arc<LogProgress>) {
         out.append(&mut self.frames(self.submitted.get()..self.end()));
         let run = JournalRun {
+            broker: 0,
             log: self.id,
             generation: 1,
             base: Offset(self.submitted.get()),

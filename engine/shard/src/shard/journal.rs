@@ -119,6 +119,7 @@ pub async fn drain_others(
             recreated = drained.recreated.len(),
             "moved the records of a journal for other shards or another release to their logs"
         );
+        report_foreign_runs(journal, drained.foreign_runs);
         if drained.is_damaged {
             millrace_log::error!(
                 journal,
@@ -137,6 +138,16 @@ pub async fn drain_others(
         }
     }
     Ok(())
+}
+
+fn report_foreign_runs(journal: u32, batches: usize) {
+    if batches > 0 {
+        millrace_log::error!(
+            journal,
+            batches,
+            "the journal belongs to another broker, so its records are ignored; acknowledged records may be missing"
+        );
+    }
 }
 
 /// Opens a shard's journal if it exists. Must run before any log is opened.
@@ -171,6 +182,7 @@ pub async fn open(
                 .map_err(JournalError::from_error)?;
         }
     }
+    report_foreign_runs(number, existing.foreign_runs);
     if existing.is_damaged {
         millrace_log::error!(
             journal = number,

@@ -15,7 +15,6 @@
 //! - `RolledBackCountsAsStored`: `engine/shard/src/partition/replicas/tests/failing.rs`;
 //! - `ReplicatedFramesRolledBack`, after which a leader resigns: `storage/tests/replica.rs`.
 
-use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
 use millrace_delays::planted as delays;
@@ -32,7 +31,12 @@ use millrace_transactions::planted as transactions;
 const MAX_HISTORIES: u64 = 1000;
 
 /// Asserts that one of the histories fails with the fault that `plant` sets, and passes without it.
-fn assert_detected(load: Load, mut seeds: Range<u64>, plant: impl Fn(), unplant: impl Fn()) {
+fn assert_detected(
+    load: Load,
+    mut seeds: impl Iterator<Item = u64>,
+    plant: impl Fn(),
+    unplant: impl Fn(),
+) {
     plant();
     let failure = seeds.find_map(|seed| brokers::run_history(load, seed).err());
     unplant();
@@ -90,9 +94,20 @@ searched! { Cluster:
     detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 38;
 }
 
+/// Every ninth history has the idle period. The fault shows only if a check of the ISR falls between
+/// the next append and the followers' reports.
+#[test]
+fn detects_isr_shrink_after_idle_period() {
+    assert_detected(
+        Load::Stalls,
+        (0..90).step_by(9),
+        || replicas::plant(Some(replicas::Planted::IdleTimeCountsAsLag)),
+        || replicas::plant(None),
+    );
+}
+
 // Past defects that stalled producers or changed records when one broker was faulty.
 scripted! { Stalls:
-    detects_isr_shrink_after_idle_period: replicas IdleTimeCountsAsLag in 0;
     detects_full_disk_in_isr: metadata DiskFaultIgnored in 1;
     detects_hung_disk_in_isr: metadata DiskFaultIgnored in 2;
     detects_slow_disk_in_isr: metadata DiskFaultIgnored in 3;

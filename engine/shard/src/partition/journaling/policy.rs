@@ -42,9 +42,9 @@ pub(super) const SMALL_WRITE: usize = 8 << 10;
 const OVERLAP_DIVISOR: u64 = 3;
 const OVERLAPS: u32 = 10;
 
-/// The journal is activated at once if this many new logs have a small batch in one slot. Creating a
-/// segment takes several operations, which a volume with a budget cannot do for all of them.
-const NEW_LOGS: u32 = 16;
+/// The journal is activated at once if this many new logs have had a small batch within a second.
+/// Creating their segments takes several operations each, which is more than creating the journal.
+const NEW_LOGS: u64 = 64;
 
 /// A journal write that takes this long in most slots indicates a volume that has used up its budget.
 const STALLED_WRITE: Duration = Duration::from_millis(10);
@@ -239,7 +239,8 @@ impl Policy {
     pub(super) fn record_new_log(&mut self, now: Instant) -> bool {
         self.advance_to(now);
         self.slot.new_logs += 1;
-        let is_burst = self.slot.new_logs >= NEW_LOGS;
+        let is_burst =
+            u64::from(self.slot.new_logs) + self.sum(|slot| slot.new_logs.into()) >= NEW_LOGS;
         if is_burst {
             self.sharing.get_or_insert(Activation {
                 iops: DEFAULT_IOPS,
