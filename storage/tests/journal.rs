@@ -216,6 +216,10 @@ fn ignores_another_brokers_journal(open: fn(&Machine) -> Log<MemoryDisk>, kept_r
     assert_eq!(machine.records(&log, Offset(0)), expected(0..10));
     assert_eq!(log.accepted_end(), Offset(10));
     // This broker uses the file from now on.
+    let task_log = log.clone();
+    machine
+        .run(async move { task_log.use_journal().await })
+        .unwrap();
     journal(&machine, &log);
     let (machine, log) = recovered(&machine, 34);
     assert_eq!(machine.records(&log, Offset(0)), expected(0..20));

@@ -184,6 +184,8 @@ impl<W: Clone> Admission<W> {
     pub(super) fn finish(&mut self, ticket: Ticket, duration: Duration, woken: &mut Vec<W>) {
         let waiting = &mut self.classes[ticket.class as usize].waiting;
         if waiting.remove(&ticket.number).is_none() {
+            // No minimum rate has started this much.
+            self.window.usage.exceeds_minimum |= self.in_flight as f64 > 4.0 * MAX_ALLOWANCE;
             self.in_flight -= ticket.cost;
             let pauses = ticket.cost as f64 / self.window.bytes() - 1.0;
             if pauses > 0.0 && pauses.is_finite() {

@@ -8,6 +8,7 @@
 //! interval alone would return to that point again and again. The excess wait is therefore summed
 //! as a *debt*, and the window grows only after good intervals have repaid it.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// The shortest time between two adjustments.
@@ -23,6 +24,10 @@ const MIN_WAITS_PER_SECOND: f64 = 10.0;
 /// The time between two probes, which therefore cost a few percent.
 const PROBE_PERIOD: Duration = Duration::from_secs(5);
 
+/// Background I/O affects the producers for this long after it has ended, because a volume that it
+/// has exhausted stalls until its budget is renewed.
+const SETTLING_TIME: Duration = Duration::from_millis(100);
+
 /// A probe also starts when the window has shrunk by this factor, because the baseline may have
 /// risen.
 const PROBE_SHRINKAGE: f64 = 4.0;
@@ -36,10 +41,21 @@ const MAX_BYTES: f64 = 64.0 * 1024.0 * 1024.0;
 const GROWTH: f64 = 1.1;
 const SHRINKAGE: f64 = 0.7;
 
+/// The window grows this slowly within [`CAUTIOUS_RANGE`] of its size at the last stall, so that it
+/// exceeds a budget only a little.
+const CAUTIOUS_GROWTH: f64 = 1.01;
+const CAUTIOUS_RANGE: Range<f64> = 0.4..1.2;
+
+/// An interval with this multiple of the target counts as a stall.
+const STALL: f64 = 2.0;
+
 /// The bounds of the debt, in seconds multiplied by the slowdown beyond the target. A surplus
 /// absorbs single slow writes, and an unrelated stall is forgiven within seconds.
 const MAX_SURPLUS: f64 = 0.1;
 const MAX_DEBT: f64 = 2.5;
+
+/// A probe continues until the baseline is within this factor of the measured wait.
+const MAX_ERROR: f64 = 1.25;
 
 /// Shorter waits, in seconds, are not noticeable.
 const MIN_BASELINE: f64 = 100e-6;
@@ -68,8 +84,6 @@ pub(super) struct Usage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     NoProducers,
-    /// A probe waits for the device to finish earlier work.
-    Settling,
     Probing,
     Limiting,
 }
@@ -83,10 +97,13 @@ pub(super) struct Window {
     /// In seconds.
     baseline: Option<f64>,
     debt: f64,
+    bytes_at_stall: f64,
     write_rate: f64,
     /// The start of the interval, and the totals at that time.
     start: (Instant, WriteTotals),
     check_at: Instant,
+    /// An interval that starts before this time cannot be a baseline.
+    settled_at: Instant,
     /// The time of the last baseline, and the window at that time.
     last_probe: (Instant, f64),
 }
@@ -102,9 +119,11 @@ impl Window {
             bytes: INITIAL_BYTES,
             baseline: None,
             debt: 0.0,
+            bytes_at_stall: f64::INFINITY,
             write_rate: 0.0,
             start: (now, totals),
             check_at: now + INTERVAL,
+            settled_at: now,
             last_probe: (now, INITIAL_BYTES),
         }
     }
@@ -113,7 +132,7 @@ impl Window {
     pub(super) fn bytes(&self) -> f64 {
         match self.phase {
             Phase::NoProducers => f64::INFINITY,
-            Phase::Settling | Phase::Probing => 0.0,
+            Phase::Probing => 0.0,
             Phase::Limiting => self.bytes,
         }
     }
@@ -136,14 +155,18 @@ impl Window {
         self.check_at = now + INTERVAL;
         let (totals, (since, before)) = (totals(), self.start);
         let (waits, elapsed) = (totals.waits - before.waits, now - since);
-        if waits < MIN_WAITS && elapsed < MAX_INTERVAL && self.phase != Phase::Settling {
+        let is_settling = self.phase == Phase::Probing && since < self.settled_at;
+        if waits < MIN_WAITS && elapsed < MAX_INTERVAL && !is_settling {
             return;
         }
         self.start = (now, totals);
         let (usage, seconds) = (std::mem::take(&mut self.usage), elapsed.as_secs_f64());
         self.write_rate = (totals.written_bytes - before.written_bytes) as f64 / seconds;
-        if self.phase == Phase::Settling && elapsed < MAX_INTERVAL {
-            self.phase = Phase::Probing;
+        if usage.exceeds_minimum {
+            self.settled_at = now + SETTLING_TIME;
+        }
+        if is_settling && elapsed < MAX_INTERVAL {
+            // The probe has not begun to measure.
         } else if (waits as f64) < MIN_WAITS_PER_SECOND * seconds {
             (self.phase, self.baseline) = (Phase::NoProducers, None);
         } else if elapsed > PROBE_PERIOD {
@@ -152,27 +175,33 @@ impl Window {
         } else {
             let nanos = totals.wait_nanos.wrapping_sub(before.wait_nanos);
             let mean = (nanos as f64 / 1e9 / waits as f64).max(MIN_BASELINE);
-            self.observe(now, mean, seconds, usage);
+            // Aiming halfway leaves room for the errors of the baseline and of the adjustments.
+            let target = f64::from(usage.max_slowdown.unwrap_or(u32::MAX)).midpoint(1.0);
+            match since >= self.settled_at {
+                true => self.update_baseline(now, mean, target, usage),
+                false => self.limit(now, mean, target, seconds, usage),
+            }
         }
     }
 
-    fn observe(&mut self, now: Instant, mean: f64, seconds: f64, usage: Usage) {
-        // Aiming halfway leaves room for the errors of the baseline and of the adjustments.
-        let target = f64::from(usage.max_slowdown.unwrap_or(u32::MAX)).midpoint(1.0);
-        if !usage.exceeds_minimum {
-            let is_unexplained = self.baseline.is_some_and(|it| mean > target * it);
-            if is_unexplained {
-                (self.bytes, self.debt) = (self.bytes.max(self.last_probe.1), 0.0);
-            } else if self.phase == Phase::Limiting && usage.has_waited {
-                self.grow(GROWTH);
-            }
-            // One stall must not raise the baseline far, and a lower one applies at once.
-            let blend = |old: f64| old.midpoint(mean).min(1.5 * old).min(1.25 * mean);
-            self.baseline = Some(self.baseline.map_or(mean, blend));
-            (self.phase, self.last_probe) = (Phase::Limiting, (now, self.bytes));
-            return;
+    fn update_baseline(&mut self, now: Instant, mean: f64, target: f64, usage: Usage) {
+        if self.baseline.is_some_and(|it| mean > target * it) {
+            // Background I/O was not the cause.
+            (self.bytes, self.debt) = (self.bytes.max(self.last_probe.1), 0.0);
+        } else if self.phase == Phase::Limiting && usage.has_waited {
+            self.grow(GROWTH);
         }
-        if let Some(baseline) = self.baseline {
+        // One stall must not raise the baseline far, and a lower one applies at once.
+        let blend = |old: f64| old.midpoint(mean).min(1.5 * old).min(MAX_ERROR * mean);
+        let baseline = *self.baseline.insert(self.baseline.map_or(mean, blend));
+        self.last_probe = (now, self.bytes);
+        if self.phase != Phase::Probing || mean <= MAX_ERROR * baseline {
+            self.phase = Phase::Limiting;
+        }
+    }
+
+    fn limit(&mut self, now: Instant, mean: f64, target: f64, seconds: f64, usage: Usage) {
+        if let Some(baseline) = self.baseline.filter(|_| self.phase == Phase::Limiting) {
             self.adjust(mean / baseline, target, seconds, usage);
         }
         let (probed_at, probed_bytes) = self.last_probe;
@@ -180,14 +209,19 @@ impl Window {
             || now >= probed_at + PROBE_PERIOD
             || self.bytes * PROBE_SHRINKAGE < probed_bytes
         {
-            self.phase = Phase::Settling;
+            self.phase = Phase::Probing;
         }
     }
 
     fn adjust(&mut self, slowdown: f64, target: f64, seconds: f64, usage: Usage) {
         self.debt = (self.debt + (slowdown - target) * seconds).clamp(-MAX_SURPLUS, MAX_DEBT);
         if slowdown > target && self.debt > 0.0 {
-            let used = self.bytes.min(usage.peak_bytes as f64);
+            let used = self
+                .bytes
+                .min(usage.peak_bytes.max(INITIAL_BYTES as u64) as f64);
+            if slowdown > STALL * target {
+                self.bytes_at_stall = used;
+            }
             self.bytes = (used * (target / slowdown).max(SHRINKAGE)).max(MIN_BYTES);
         } else if slowdown < target && self.debt <= 0.0 && usage.has_waited {
             self.grow((target / slowdown).min(GROWTH));
@@ -195,6 +229,10 @@ impl Window {
     }
 
     fn grow(&mut self, factor: f64) {
+        let factor = match CAUTIOUS_RANGE.contains(&(self.bytes / self.bytes_at_stall)) {
+            true => factor.min(CAUTIOUS_GROWTH),
+            false => factor,
+        };
         self.bytes = (self.bytes * factor).min(MAX_BYTES);
     }
 }

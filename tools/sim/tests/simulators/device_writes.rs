@@ -51,7 +51,6 @@ fn journal_writes_and_latency_are_level_from_2_to_64_shards() {
 fn the_journals_of_64_shards_keep_a_fast_device_busy() {
     const DEVICE_RATE: u32 = 3_000_000_000;
     let mut bandwidths = [1, 2, 3, 4, 5, 6, 7].map(|seed| journal_bandwidth(seed, DEVICE_RATE));
-    println!("{bandwidths:?}");
     bandwidths.sort_by(f64::total_cmp);
     let [_, _, _, bandwidth, ..] = bandwidths;
     println!("{:.0} MB/s", bandwidth / 1e6);
@@ -78,7 +77,7 @@ fn a_lone_batch_does_not_wait_for_others() {
 /// Two copies with their headers take 2.34, and the rest is mostly the padding of journal writes.
 #[test]
 fn durable_records_are_written_little_more_than_twice() {
-    assert!(measure(BUSY).amplification <= 2.65);
+    assert!(measure(BUSY).amplification <= 2.6);
 }
 
 /// Headers add 14 % to these batches, and a flush that cannot defer its last block adds one.

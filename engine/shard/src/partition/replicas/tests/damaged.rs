@@ -192,10 +192,18 @@ fn a_retry_of_a_lost_batch_is_not_acknowledged() {
             leader.partition.is_lost_at(Offset(0))
         })
         .await;
-        let (end, retry) = (
-            leader.end(),
-            leader.produce_idempotent((&outcomes, BATCHES), 0),
-        );
+        let (end, retry) = loop {
+            match (
+                leader.end(),
+                leader.produce_idempotent((&outcomes, BATCHES), 0),
+            ) {
+                // The repair has yet to record the log's next generation.
+                (_, Err(ErrorCode::KafkaStorageError)) => {
+                    millrace_runtime::sleep(Duration::from_millis(1)).await
+                }
+                attempt => break attempt,
+            }
+        };
         let is_duplicated = retry.is_ok() && leader.end() > end;
         assert!(
             is_duplicated || retry == Err(ErrorCode::OutOfOrderSequenceNumber),
