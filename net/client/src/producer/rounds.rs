@@ -68,9 +68,13 @@ impl Rounds {
         }
     }
 
-    /// Returns how early a round may be sent, which makes up for late timers.
+    /// Returns how early a round may be sent, which makes up for late timers. A timer would
+    /// multiply a linger time below its own delay, so such a round does not wait at all.
     pub(super) fn tolerance(&self) -> Duration {
-        (self.linger / 4).min(TIMER_DELAY)
+        match self.linger <= TIMER_DELAY {
+            true => self.linger,
+            false => (self.linger / 4).min(TIMER_DELAY),
+        }
     }
 
     /// Records a batch, which counts as part of the next round.
