@@ -37,6 +37,10 @@ const INITIAL_BYTES: f64 = 512.0 * 1024.0;
 const MIN_BYTES: f64 = 1024.0;
 const MAX_BYTES: f64 = 64.0 * 1024.0 * 1024.0;
 
+/// The part of the allowed slowdown that the window aims at. The rest is left for the errors of the
+/// baseline and of the adjustments.
+const AIM: f64 = 0.6;
+
 /// The largest changes of one adjustment.
 const GROWTH: f64 = 1.1;
 const SHRINKAGE: f64 = 0.7;
@@ -47,11 +51,11 @@ const CAUTIOUS_GROWTH: f64 = 1.01;
 const CAUTIOUS_RANGE: Range<f64> = 0.4..1.2;
 
 /// An interval with this multiple of the target counts as a stall.
-const STALL: f64 = 2.0;
+const STALL: f64 = 4.0;
 
 /// The bounds of the debt, in seconds multiplied by the slowdown beyond the target. A surplus
 /// absorbs single slow writes, and an unrelated stall is forgiven within seconds.
-const MAX_SURPLUS: f64 = 0.1;
+const MAX_SURPLUS: f64 = 0.25;
 const MAX_DEBT: f64 = 2.5;
 
 /// A probe continues until the baseline is within this factor of the measured wait.
@@ -175,8 +179,8 @@ impl Window {
         } else {
             let nanos = totals.wait_nanos.wrapping_sub(before.wait_nanos);
             let mean = (nanos as f64 / 1e9 / waits as f64).max(MIN_BASELINE);
-            // Aiming halfway leaves room for the errors of the baseline and of the adjustments.
-            let target = f64::from(usage.max_slowdown.unwrap_or(u32::MAX)).midpoint(1.0);
+            let allowed = f64::from(usage.max_slowdown.unwrap_or(u32::MAX)) - 1.0;
+            let target = 1.0 + AIM * allowed;
             match since >= self.settled_at {
                 true => self.update_baseline(now, mean, target, usage),
                 false => self.limit(now, mean, target, seconds, usage),
