@@ -5,9 +5,7 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::batch::BuildError;
-use millrace_model::{
-    BatchSpec, Compression, ErrorCode, FRAME_ALIGN, FRAME_HEADER_LEN, LogId, ProducerStamp,
-};
+use millrace_model::{BatchSpec, Compression, ErrorCode, FRAME_HEADER_LEN, LogId, ProducerStamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::record::{BatchPosition, BatchResult, Completion};
@@ -139,25 +137,16 @@ impl Batch {
         let producer = self.stamp;
         match &mut self.content {
             Content::Records(builder) => {
-                let len = FRAME_HEADER_LEN + builder.len() + FRAME_ALIGN;
-                let mut long = BytesMut::new();
-                let out = match len <= MAX_KEPT_LEN {
-                    true => &mut self.buffer,
-                    false => &mut long,
+                let spec = BatchSpec {
+                    compression,
+                    level,
+                    producer,
                 };
-                if !out.try_reclaim(len) {
-                    *out = BytesMut::with_capacity(len);
+                let is_long = builder.len() > MAX_KEPT_LEN;
+                let frame = builder.take_frame(log, &spec, &mut self.buffer)?;
+                if is_long {
+                    self.buffer = BytesMut::new();
                 }
-                builder.build_frame(
-                    log,
-                    &BatchSpec {
-                        compression,
-                        level,
-                        producer,
-                    },
-                    out,
-                )?;
-                let frame = out.split().freeze();
                 let encoded = Content::Frame(frame.clone(), producer);
                 match std::mem::replace(&mut self.content, encoded) {
                     Content::Records(builder) => Ok((frame, Some(builder))),

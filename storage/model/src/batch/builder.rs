@@ -1,14 +1,21 @@
 //! Builds a record batch, or the complete frame that a producer sends, from individual records.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use super::compression::Compressor;
 use super::varint::{long_len, write_long};
 use super::{Attributes, BATCH_HEADER_LEN, BatchHeader, Compression, CompressionError, Header};
 use crate::frame::produced_header;
 use crate::{
-    FRAME_HEADER_LEN, LogId, MAX_BATCH_LEN, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
+    FRAME_ALIGN, FRAME_HEADER_LEN, LogId, MAX_BATCH_LEN, Offset, ProducerEpoch, ProducerId,
+    Sequence, Timestamp,
 };
+
+/// The position of the records in a frame.
+const RECORDS_AT: usize = FRAME_HEADER_LEN + BATCH_HEADER_LEN;
+
+/// A frame may keep a buffer of this size, however short it is.
+const SMALL_BUFFER_LEN: usize = 4 << 10;
 
 /// The producer id, epoch and sequence that an idempotent producer sets on a batch (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +69,10 @@ pub enum BuildError {
 /// Builds record batches, reusing its buffers between them.
 #[derive(Default)]
 pub struct BatchBuilder {
-    records: Vec<u8>,
+    /// Empty, or room for the headers of a frame and then the records.
+    buffer: BytesMut,
+    /// The length of the last frame that took its buffer along.
+    taken_len: usize,
     count: u32,
     base_timestamp: Timestamp,
     max_timestamp: Timestamp,
@@ -75,7 +85,7 @@ impl std::fmt::Debug for BatchBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BatchBuilder")
             .field("count", &self.count)
-            .field("records_len", &self.records.len())
+            .field("records_len", &self.records_len())
             .finish_non_exhaustive()
     }
 }
@@ -122,9 +132,16 @@ impl BatchBuilder {
         if len > MAX_BATCH_LEN {
             return Err(BuildError::TooLarge { len });
         }
-        let out = &mut self.records;
+        let out = &mut self.buffer;
+        if out.is_empty() {
+            let capacity = (FRAME_HEADER_LEN + len).max(self.taken_len) + FRAME_ALIGN;
+            if !out.try_reclaim(capacity) {
+                *out = BytesMut::with_capacity(capacity);
+            }
+            out.put_bytes(0, RECORDS_AT);
+        }
         write_long(out, as_long(body));
-        out.push(0);
+        out.put_u8(0);
         write_long(out, timestamp_delta);
         write_long(out, i64::from(self.count));
         write_nullable(out, key);
@@ -147,7 +164,7 @@ impl BatchBuilder {
     /// Returns the uncompressed size of the batch in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
-        BATCH_HEADER_LEN + self.records.len()
+        BATCH_HEADER_LEN + self.records_len()
     }
 
     /// Whether there are no records.
@@ -164,7 +181,7 @@ impl BatchBuilder {
 
     /// Removes all records.
     pub fn clear(&mut self) {
-        self.records.clear();
+        self.buffer.clear();
         self.count = 0;
     }
 
@@ -194,11 +211,41 @@ impl BatchBuilder {
         let batch = self
             .write_batch(spec, out)
             .inspect_err(|_| out.truncate(start))?;
-        let header = produced_header(&batch).expect("write_batch keeps within MAX_BATCH_LEN");
-        let sealed = header.seal(log.checksum_seed());
-        out[start..start + FRAME_HEADER_LEN].copy_from_slice(&sealed);
-        out.put_bytes(0, start + header.len() - out.len());
+        seal_frame(log, &batch, out, start);
         Ok(())
+    }
+
+    /// Returns the frame of [`Self::build_frame`], and clears the builder. Uncompressed records are
+    /// not copied, unless they fill less than half of a large buffer.
+    ///
+    /// The builder may exchange its buffer for `spare`, which must be empty. Afterwards `spare`
+    /// shares the frame's allocation, and can be passed again once the frame has been dropped.
+    ///
+    /// # Errors
+    /// [`BuildError`]; the records are kept.
+    pub fn take_frame(
+        &mut self,
+        log: LogId,
+        spec: &BatchSpec,
+        spare: &mut BytesMut,
+    ) -> Result<Bytes, BuildError> {
+        assert!(spare.is_empty(), "a spare buffer has no contents");
+        let is_compact = self.buffer.capacity() <= SMALL_BUFFER_LEN.max(2 * self.buffer.len());
+        if spec.compression == Compression::None && is_compact {
+            let mut batch = self.header(spec, self.records_len())?;
+            batch.write_sealed(&mut self.buffer[FRAME_HEADER_LEN..]);
+            seal_frame(log, &batch, &mut self.buffer, 0);
+            std::mem::swap(&mut self.buffer, spare);
+            (self.count, self.taken_len) = (0, spare.len());
+        } else {
+            spare.reserve(FRAME_HEADER_LEN + self.len() + FRAME_ALIGN);
+            self.build_frame(log, spec, spare)?;
+        }
+        Ok(spare.split().freeze())
+    }
+
+    fn records_len(&self) -> usize {
+        self.buffer.len().saturating_sub(RECORDS_AT)
     }
 
     /// Appends the batch to `out` and clears the builder. On error, both are unchanged.
@@ -207,24 +254,37 @@ impl BatchBuilder {
         spec: &BatchSpec,
         out: &mut BytesMut,
     ) -> Result<BatchHeader, BuildError> {
-        let last_offset_delta = self.count.checked_sub(1).ok_or(BuildError::Empty)?;
+        let records = self.buffer.get(RECORDS_AT..).ok_or(BuildError::Empty)?;
         let records = match spec.compression {
-            Compression::None => &self.records,
+            Compression::None => records,
             compression => {
                 self.compressed.clear();
                 let (level, compressed) = (spec.level, &mut self.compressed);
                 self.compressor
-                    .compress(compression, level, &self.records, compressed)?;
+                    .compress(compression, level, records, compressed)?;
                 &self.compressed
             }
         };
-        let len = BATCH_HEADER_LEN + records.len();
+        let mut header = self.header(spec, records.len())?;
+        let start = out.len();
+        out.reserve(header.len + FRAME_ALIGN);
+        out.put_bytes(0, BATCH_HEADER_LEN);
+        out.put_slice(records);
+        header.write_sealed(&mut out[start..]);
+        self.clear();
+        Ok(header)
+    }
+
+    /// Returns the header, without its checksum, for records that take `records_len` bytes.
+    fn header(&self, spec: &BatchSpec, records_len: usize) -> Result<BatchHeader, BuildError> {
+        let last_offset_delta = self.count.checked_sub(1).ok_or(BuildError::Empty)?;
+        let len = BATCH_HEADER_LEN + records_len;
         if len > MAX_BATCH_LEN {
             return Err(BuildError::TooLarge { len });
         }
         let producer = spec.producer.unwrap_or(ProducerStamp::NONE);
         let attributes = Attributes(spec.compression as u16);
-        let mut header = BatchHeader {
+        Ok(BatchHeader {
             base_offset: Offset::ZERO,
             len,
             partition_leader_epoch: 0,
@@ -241,15 +301,16 @@ impl BatchBuilder {
             producer_epoch: producer.epoch,
             base_sequence: producer.base_sequence,
             record_count: self.count,
-        };
-        let start = out.len();
-        out.reserve(len + crate::FRAME_ALIGN);
-        out.put_bytes(0, BATCH_HEADER_LEN);
-        out.put_slice(records);
-        header.write_sealed(&mut out[start..]);
-        self.clear();
-        Ok(header)
+        })
     }
+}
+
+/// Writes the header and the padding of the frame at `start`, whose batch ends `out`.
+fn seal_frame(log: LogId, batch: &BatchHeader, out: &mut BytesMut, start: usize) {
+    let header = produced_header(batch).expect("a built batch is within MAX_BATCH_LEN");
+    let sealed = header.seal(log.checksum_seed());
+    out[start..start + FRAME_HEADER_LEN].copy_from_slice(&sealed);
+    out.put_bytes(0, start + header.len() - out.len());
 }
 
 /// Returns the encoded size of a record, excluding its length prefix.
@@ -283,7 +344,7 @@ fn nullable_len(bytes: Option<&[u8]>) -> usize {
     }
 }
 
-fn write_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+fn write_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) {
     match bytes {
         None => write_long(out, -1),
         Some(bytes) => {
@@ -296,4 +357,41 @@ fn write_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
 /// Converts a length. Real lengths are below 2^63; a saturated sum is later rejected as too large.
 fn as_long(len: usize) -> i64 {
     i64::try_from(len).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sizes rise and fall, and some frames outlive the reuse of their spare buffer.
+    #[test]
+    fn taken_frames_equal_built_frames() {
+        let (mut random, log) = (fastrand::Rng::with_seed(1), LogId::default());
+        let (mut taking, mut building) = (BatchBuilder::new(), BatchBuilder::new());
+        let (mut spare, mut kept) = (BytesMut::new(), Vec::new());
+        for round in 0..500 {
+            for _ in 0..random.usize(1..4) {
+                let max_len = [10, 1_000, 30_000][random.usize(..3)];
+                let value = vec![round as u8; random.usize(..max_len)];
+                for builder in [&mut taking, &mut building] {
+                    builder
+                        .append(None, Some(&value), [], Timestamp(round))
+                        .unwrap();
+                }
+            }
+            let spec = BatchSpec {
+                compression: [Compression::None, Compression::Lz4][usize::from(round % 7 == 0)],
+                ..BatchSpec::default()
+            };
+            let mut built = BytesMut::new();
+            building.build_frame(log, &spec, &mut built).unwrap();
+            let taken = taking.take_frame(log, &spec, &mut spare).unwrap();
+            assert_eq!(taken, built);
+            assert!(taking.is_empty());
+            kept.extend(random.bool().then_some((taken, built)));
+        }
+        assert!(kept.iter().all(|(taken, built)| taken == built));
+        let empty = taking.take_frame(log, &BatchSpec::default(), &mut spare);
+        assert_eq!(empty, Err(BuildError::Empty));
+    }
 }

@@ -67,13 +67,13 @@ fn read_multibyte_int(bytes: &mut &[u8]) -> Option<i32> {
 }
 
 /// Appends a 64-bit or 32-bit integer; both have the same encoding.
-pub(super) fn write_long(out: &mut Vec<u8>, value: i64) {
+pub(super) fn write_long(out: &mut impl bytes::BufMut, value: i64) {
     let mut bits = zigzag(value);
     while bits > 0x7f {
-        out.push((bits & 0x7f) as u8 | 0x80);
+        out.put_u8((bits & 0x7f) as u8 | 0x80);
         bits >>= 7;
     }
-    out.push(bits as u8);
+    out.put_u8(bits as u8);
 }
 
 /// Returns the number of bytes that [`write_long`] writes for `value`.
