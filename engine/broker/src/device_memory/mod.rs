@@ -9,7 +9,7 @@
 //! Instead, each thread owns *chunks* and allocates runs of units from them, lowest address first.
 //! Large buffers use huge-page chunks. Buffers of a few blocks, which hold single records, use
 //! smaller chunks. A shard's buffers are freed on the thread that allocated them. Completely free
-//! chunks are returned to the system, except for a few ([`Class::retained_chunks`]), so a thread's memory
+//! chunks are returned to the system, except for a few ([`MAX_RETAINED`]), so a thread's memory
 //! follows its usage. The budgets of the append buffers, the tail pages and the read cache bound
 //! that usage.
 //!
@@ -35,6 +35,11 @@ const ALIGN: usize = 4096;
 /// dominate the cost of a transfer.
 const MIN_LARGE_LEN: usize = 64 << 10;
 
+/// The bounds of the free chunks of each class that a thread retains. Between them it retains as many
+/// as it uses, because append buffers and read-ahead are freed and needed again in bursts.
+const MIN_RETAINED: usize = 4;
+const MAX_RETAINED: usize = 16;
+
 /// The size class of a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Class {
@@ -56,12 +61,6 @@ impl Class {
     /// Returns the chunk size. A large chunk is one huge page.
     const fn chunk(self) -> usize {
         self.unit() * UNITS
-    }
-
-    /// Returns the number of free chunks that a thread retains. Large chunks cover the read-ahead
-    /// of one consumer of large responses, and the small ones add up to one large chunk.
-    const fn retained_chunks(self) -> usize {
-        4
     }
 
     fn with<T>(self, action: impl FnOnce(&mut Chunks) -> T) -> T {
@@ -167,7 +166,8 @@ impl Chunks {
 
     /// Returns free chunks to the system, except for the retained ones.
     fn unmap_free(&mut self) {
-        while self.occupancy.free() > self.class.retained_chunks() + self.prefaulted {
+        let used = self.occupancy.chunks() - self.occupancy.free();
+        while self.occupancy.free() > used.clamp(MIN_RETAINED, MAX_RETAINED) + self.prefaulted {
             let chunk = self.occupancy.remove_free().expect("a free buffer exists");
             unmap(ptr::with_exposed_provenance_mut(chunk), self.class.chunk());
         }
@@ -230,9 +230,7 @@ pub fn release_prefaulted() {
 /// another allocator.
 #[must_use]
 pub fn needs_chunks() -> bool {
-    Class::Large.with(|pool| {
-        pool.occupancy.chunks() > 0 && pool.occupancy.free() <= pool.class.retained_chunks()
-    })
+    Class::Large.with(|pool| pool.occupancy.chunks() > 0 && pool.occupancy.free() <= MIN_RETAINED)
 }
 
 /// Maps a zeroed, aligned chunk. Returns null if the system is out of memory.
@@ -393,10 +391,7 @@ mod tests {
                 }
             }
             live.into_iter().for_each(check_and_free);
-            assert_eq!(
-                chunk_counts(class),
-                (class.retained_chunks(), class.retained_chunks())
-            );
+            assert_eq!(chunk_counts(class), (MIN_RETAINED, MIN_RETAINED));
         })
         .join()
         .unwrap();
@@ -418,6 +413,24 @@ mod tests {
         fn is_aligned_to_block(&self) -> bool {
             self.addr().is_multiple_of(ALIGN)
         }
+    }
+
+    #[test]
+    fn a_busy_thread_retains_more_free_chunks() {
+        std::thread::spawn(|| {
+            // SAFETY: the layout is not empty.
+            let allocate = |_| unsafe { DeviceMemory.alloc(layout(CHUNK)) };
+            let mut buffers: Vec<_> = (0..60).map(allocate).collect();
+            for (used, free) in [(50, 10), (30, MAX_RETAINED), (7, 7), (0, MIN_RETAINED)] {
+                for buffer in buffers.drain(used..) {
+                    // SAFETY: the buffer was allocated by `DeviceMemory` with this layout.
+                    unsafe { DeviceMemory.dealloc(buffer, layout(CHUNK)) };
+                }
+                assert_eq!(chunk_counts(Class::Large), (used + free, free));
+            }
+        })
+        .join()
+        .unwrap();
     }
 
     #[test]
