@@ -25,6 +25,7 @@ mod settings;
 mod source;
 mod threads;
 mod timer;
+mod unordered;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

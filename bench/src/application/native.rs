@@ -1,12 +1,11 @@
 //! Application clients over QUIC. They use the Rust client, each with its own connections.
 
 use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use millrace_client::{
     BorrowedRecord, Client, ClientError, CommitMode, CommitOffset, CommittedOffset, Delivery,
     ErrorCode, GroupConsumer, GroupOptions, GroupPartition, Offset, PartitionId, ProducerOptions,
@@ -17,6 +16,7 @@ use super::Plan;
 use super::ledger::{Assignment, Ledger, Member, Pending, ScheduledGroup, State};
 use super::source::Source;
 use super::timer::Timer;
+use super::unordered::Unordered;
 use crate::BenchError;
 use crate::endpoint::Quic;
 
@@ -58,19 +58,13 @@ struct Deliveries {
 #[derive(Default)]
 struct Batches {
     /// The delivery of each batch's first record.
-    deliveries: FuturesUnordered<Tracked>,
+    deliveries: Unordered<Delivery>,
     /// The records of each batch, by its slot. A free slot keeps its allocation.
     records: Vec<Vec<ScheduledGroup>>,
-    free_slots: Vec<usize>,
     /// The slot of each partition's latest batch.
     latest: Vec<u32>,
     /// The record that waits for room in the producer's buffer.
     sending: Option<ScheduledGroup>,
-}
-
-struct Tracked {
-    delivery: Delivery,
-    slot: usize,
 }
 
 impl Producer {
@@ -239,28 +233,28 @@ impl Deliveries {
     /// Accounts for all results that have arrived. Returns `Ready` if none is left.
     fn poll_results(&self, cx: &mut Context<'_>) -> Poll<()> {
         let (mut tracked, mut stored) = (lock(&self.tracked), None);
-        while let Poll::Ready(Some((result, slot))) = tracked.deliveries.poll_next_unpin(cx) {
+        let remaining = loop {
+            let (slot, result) = match tracked.deliveries.poll_next(cx) {
+                Poll::Ready(Some(next)) => next,
+                end => break end.map(drop),
+            };
             let mut failed = None;
             let pending = match result {
-                Ok(()) => &mut stored,
+                Ok(_) => &mut stored,
                 Err(_) => &mut failed,
             };
             let pending = pending.get_or_insert_with(|| self.pending());
             let records = tracked.records[slot].drain(..);
             records.for_each(|group| pending.add_group(group));
-            tracked.free_slots.push(slot);
             if let Err(error) = result {
                 drop(failed);
                 self.ledger.fail(error);
             }
-        }
+        };
         if let Some(stored) = stored {
             stored.acknowledge(self.ledger.now());
         }
-        match tracked.deliveries.is_empty() {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        }
+        remaining
     }
 
     /// Records count as unanswered if this is dropped without being acknowledged.
@@ -273,13 +267,11 @@ impl Batches {
     fn add(&mut self, delivery: Delivery, partition: usize, group: ScheduledGroup) {
         self.sending = None;
         if delivery.starts_batch() {
-            let slot = self.free_slots.pop().unwrap_or_else(|| {
-                self.records.push(Vec::new());
-                self.records.len() - 1
-            });
+            let slot = self.deliveries.push(delivery);
+            self.records
+                .resize_with(self.records.len().max(slot + 1), Vec::new);
             self.latest.resize(self.latest.len().max(partition + 1), 0);
             self.latest[partition] = slot as u32;
-            self.deliveries.push(Tracked { delivery, slot });
         }
         group.append_to(&mut self.records[self.latest[partition] as usize]);
     }
@@ -291,15 +283,6 @@ impl Drop for Deliveries {
         for group in tracked.records.iter().flatten().chain(&tracked.sending) {
             unanswered.add_group(*group);
         }
-    }
-}
-
-impl Future for Tracked {
-    type Output = (Result<(), ClientError>, usize);
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = ready!(Pin::new(&mut self.delivery).poll(cx));
-        Poll::Ready((result.map(drop), self.slot))
     }
 }
 
