@@ -8,8 +8,6 @@ millrace_model::planted_faults! {
     SkippedCrc,
     /// Recovery truncates the last valid write along with a torn tail.
     WrongTruncation,
-    /// A follower does not update its producer state.
-    ForgottenSequences,
     /// A log forgets its oldest producer when it has 10,000.
     EvictedProducers,
     /// Compaction treats keys with the same first byte as equal.
@@ -18,8 +16,6 @@ millrace_model::planted_faults! {
     TombstoneRemovedEarly,
     /// Compaction removes the old segments before the new one is renamed.
     RemovedFirst,
-    /// Frames sent to followers are rolled back on a full disk, and their offsets are reused.
-    ReplicatedFramesRolledBack,
     /// Records that were acknowledged from memory cannot be deleted.
     CachedNotDeleted,
     /// The last stable offset passes a marker that may still be truncated.
@@ -32,12 +28,6 @@ millrace_model::planted_faults! {
     MarkersRemovedEarly,
     /// A marker ends any open transaction of its producer, even one with a later epoch.
     MarkerForAnyEpoch,
-    /// Frames are acknowledged before their journal write completes.
-    JournalNotAwaited,
-    /// A journal left by a killed process is trusted without being synced.
-    JournalNotSynced,
-    /// Journal runs are overwritten before their logs have them.
-    JournalForgetsEarly,
     /// The tail of a journal write ignores earlier writes that are still queued.
     JournalForgetsQueued,
     /// A truncation does not invalidate the log's journal runs.
@@ -46,18 +36,12 @@ millrace_model::planted_faults! {
     JournaledInHeaders,
     /// Frames handed to the journal are rolled back, and their offsets are reused.
     JournaledFramesRolledBack,
-    /// The runs of a broken or closed log block their journal chunk forever.
-    JournalKeepsStuck,
     /// A log releases its journal runs once they are written, before they are synced.
     JournalReleasedUnsynced,
     /// Recovery accepts the first runs of a torn journal write.
     JournalTakesTorn,
-    /// Replay ignores a gap before a log's journal records.
-    JournalGapIgnored,
     /// Not all journals are found after a change of the number of cores.
     JournalLeftOut,
-    /// Draining a journal re-creates the directory of a deleted log.
-    JournalMakesLogs,
     /// The log start offset moves above the data in the log's own files.
     StartAboveLog,
     /// A move removes the source before the placement is recorded.

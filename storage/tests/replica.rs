@@ -510,14 +510,6 @@ fn rolls_back_replicated_records(seed: u64) -> bool {
 #[test]
 fn a_full_disk_does_not_roll_back_replicated_records() {
     assert!(!(0..20).any(rolls_back_replicated_records));
-    #[cfg(debug_assertions)]
-    {
-        use millrace_storage::planted::{Planted, plant};
-        plant(Some(Planted::ReplicatedFramesRolledBack));
-        let is_noticed = (0..20).any(rolls_back_replicated_records);
-        plant(None);
-        assert!(is_noticed, "a rollback of replicated records is detected");
-    }
 }
 
 #[test]
@@ -584,8 +576,4 @@ fn append_blocks(log: &MemoryLog, base: u64) {
     for base in (base..base + 100).step_by(10) {
         append(log, base);
     }
-}
-
-millrace_testkit::detected_faults! { millrace_storage::planted:
-    detects_sequences_lost_on_followers: ForgottenSequences by a_follower_has_the_leaders_bytes_epochs_and_producers;
 }

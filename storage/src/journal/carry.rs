@@ -9,7 +9,6 @@ use super::held::PendingRun;
 use super::reader::LocatedRun;
 use super::ring::NextWrite;
 use crate::disk::{BLOCK_LEN, Disk, DiskError};
-use crate::planted::{Planted, is_planted};
 use crate::storage::Shared;
 use millrace_model::Timestamp;
 
@@ -51,7 +50,7 @@ impl<D: Disk> Journal<D> {
         let (queue, shape) = (&mut *self.core.queue(), self.core.label.shape);
         let (pending, ring) = (&mut queue.pending, &queue.ring);
         // Clear the flag before the search, because another thread can set it at any time.
-        if !pending.set_due(false) || is_planted(Planted::JournalKeepsStuck) {
+        if !pending.set_due(false) {
             return None;
         }
         let tail = pending.oldest()?;

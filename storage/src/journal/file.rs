@@ -98,11 +98,9 @@ pub(super) async fn open<D: Disk>(
     file.lock_shared().await?;
     // Make the file's name, and any data that a killed process left in the device cache, durable
     // before relying on them.
-    if !is_planted(Planted::JournalNotSynced) {
-        file.sync().await?;
-        let dir = storage.root.join(JOURNALS_DIR);
-        storage.disk.sync_dir(&dir).await?;
-    }
+    file.sync().await?;
+    let dir = storage.root.join(JOURNALS_DIR);
+    storage.disk.sync_dir(&dir).await?;
     let blocks = FileBlocks(&file);
     let label = Label::decode(&blocks.read(0..LABEL_BLOCKS).await?).map_err(|error| DiskError {
         operation: "read the label of the journal",

@@ -10,7 +10,6 @@ use super::codec::{HEADER_LEN, JournalRun, Shape};
 use super::reader::{LocatedRun, RecoveredWrite};
 use crate::disk::BLOCK_LEN;
 use crate::log::generation::INITIAL_GENERATION;
-use crate::planted::{Planted, is_planted};
 use millrace_model::{LogId, Offset};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::SeqCst;
@@ -254,9 +253,7 @@ impl PendingRuns {
 
     /// Returns the serial and block of the oldest needed write, and discards earlier writes.
     pub(super) fn oldest(&mut self) -> Option<(u64, u32)> {
-        let is_done = |write: &PendingWrite| {
-            is_planted(Planted::JournalForgetsEarly) || write.needed().next().is_none()
-        };
+        let is_done = |write: &PendingWrite| write.needed().next().is_none();
         while self.writes.front().is_some_and(is_done) {
             self.writes.pop_front();
         }

@@ -6,7 +6,6 @@ use super::{JournalPlan, JournalReport};
 use crate::disk::{Disk, DiskError};
 use crate::layout::{START_FILE, log_dir};
 use crate::log::Log;
-use crate::planted::{Planted, is_planted};
 use crate::storage::{Shared, Storage};
 use crate::{ChangeError, Latch, OpenError};
 use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
@@ -265,7 +264,6 @@ async fn drain_log<D: Disk>(
         Err(error) if !error.is_not_found() => return Err(error.into()),
         // Some file systems can lose a folder that has never had a file.
         Err(_) if storage.journal().is_some_and(is_whole) => (Vec::new(), DrainOutcome::Recreated),
-        Err(_) if is_planted(Planted::JournalMakesLogs) => (Vec::new(), DrainOutcome::Complete),
         Err(_) => return Ok(DrainOutcome::Deleted),
         Ok(entries) => (entries, DrainOutcome::Complete),
     };

@@ -11,7 +11,6 @@ use super::queue::{NoSpace, QueuedWrite, SHARD_WRITE_BLOCKS};
 use super::reader::LocatedRun;
 use crate::disk::{BLOCK_LEN, Disk};
 use crate::log::{Log, LogShared};
-use crate::planted::{Planted, is_planted};
 use std::ops::Range;
 use std::rc::Weak;
 use std::sync::Arc;
@@ -187,9 +186,6 @@ impl<D: Disk> Journal<D> {
             };
             let share = (disk.memory_of(page) * frames.len()).div_ceil(total_len);
             log.on_run_submitted(run, page, frames.start - start..frames.end - start, share);
-            if is_planted(Planted::JournalNotAwaited) {
-                log.on_run_durable(run);
-            }
         }
     }
 

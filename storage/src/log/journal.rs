@@ -19,7 +19,6 @@ use crate::frames::{self, Run};
 use crate::journal::{JournalRun, LogProgress};
 use crate::layout::segment_name;
 use crate::lost_file::LostRange;
-use crate::planted::{Planted, is_planted};
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::tail::TailPage;
 use crate::{ChangeError, Latch};
@@ -184,9 +183,6 @@ impl<D: Disk> Log<D> {
             }
             // A run proves durability only up to its first record.
             if run.base > end {
-                if is_planted(Planted::JournalGapIgnored) {
-                    continue;
-                }
                 if !should_skip_gaps {
                     self.latch_missing_records(
                         end,

@@ -7,7 +7,6 @@ use crate::appender::Write;
 use crate::disk::{Disk, DiskError, File};
 use crate::files::AccessMode;
 use crate::frames::Run;
-use crate::planted::{Planted, is_planted};
 use crate::tail::TailPage;
 use crate::watch::{GateGuard, either};
 use crate::{IoClass, Latch};
@@ -179,8 +178,7 @@ impl<D: Disk> Log<D> {
         if access == AccessMode::WriteEach && self.shared.state.borrow().has_unsynced_writes() {
             self.sync_written().await?;
         }
-        let is_allocated = self.claim(write.at, write.page.as_ref().len()).await
-            || is_planted(Planted::ReplicatedFramesRolledBack);
+        let is_allocated = self.claim(write.at, write.page.as_ref().len()).await;
         let write = {
             let mut state = self.shared.state.borrow_mut();
             let header_state = state.header_state();
@@ -372,7 +370,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn on_error(&self, error: &DiskError) {
         let log = self.name();
         let is_streamed = self.shared.state.borrow().has_streamed();
-        if error.is_full() && (!is_streamed || is_planted(Planted::ReplicatedFramesRolledBack)) {
+        if error.is_full() && !is_streamed {
             let mut state = self.shared.state.borrow_mut();
             // Log once each time the disk fills up, because probes fail many times per second.
             if !std::mem::replace(&mut state.is_full_reported, true) {

@@ -20,7 +20,6 @@ const ALIASES: &[(&str, &str)] = &[
     ("HastyMarkers", "MarkersRemovedEarly"),
     ("HastyMembership", "OverlappingMembershipChanges"),
     ("HastyStableOffset", "StableOffsetBeforeCommit"),
-    ("JournalHolesPassed", "JournalGapIgnored"),
     ("JournalLifeRepeats", "JournalGenerationRepeats"),
     ("JournalOutlivesCut", "JournalOutlivesTruncation"),
     ("JournaledTakenBack", "JournaledFramesRolledBack"),
@@ -31,7 +30,6 @@ const ALIASES: &[(&str, &str)] = &[
     ("QuietCountsAsLag", "IdleTimeCountsAsLag"),
     ("RefusedMarkerIsDone", "RejectedMarkerNotRetried"),
     ("TakenBackCounts", "RolledBackCountsAsStored"),
-    ("TakenBackFromReplicas", "ReplicatedFramesRolledBack"),
     ("UntoldWaiters", "UnnotifiedWaiters"),
 ];
 

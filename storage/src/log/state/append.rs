@@ -3,7 +3,6 @@
 use super::State;
 use crate::disk::Disk;
 use crate::log::producer_input::{ProducerInput, TransactionMode};
-use crate::planted::{Planted, is_planted};
 use crate::producers::{ProducerShare, Producers, Verdict};
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::scan::FrameSummary;
@@ -186,9 +185,6 @@ impl<D: Disk> State<D> {
             self.appender.unstage();
             self.close_segment();
             frame = self.stage_replica(len, &copy)?;
-        }
-        if is_planted(Planted::ForgottenSequences) {
-            frame.producer = None;
         }
         self.commit_staged_copy(&frame);
         Ok(())

@@ -12,8 +12,7 @@
 //!   `replication/tests/partition_simulation/planted.rs`;
 //! - `PartitionEpochNotChecked`, `FencedInSync` and `OverlappingMembershipChanges`: `replication/tests/quorum/mod.rs`;
 //! - `LateResponseApplied`: `engine/shard/src/partition/replicas/tests/replication.rs`;
-//! - `RolledBackCountsAsStored`: `engine/shard/src/partition/replicas/tests/failing.rs`;
-//! - `ReplicatedFramesRolledBack`, after which a leader resigns: `storage/tests/replica.rs`.
+//! - `RolledBackCountsAsStored`: `engine/shard/src/partition/replicas/tests/failing.rs`.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -157,7 +156,6 @@ searched! { Cluster:
     detects_reused_leader_epoch: metadata ReusedLeaderEpoch from 0;
     detects_unrequested_unclean_election: metadata UncleanElection from 15;
     detects_ack_before_durability: storage AckBeforeDurable from 0;
-    detects_sequences_lost_on_followers: storage ForgottenSequences from 0;
     detects_missing_offset_replay: groups OffsetsNotReplayed from 0;
     detects_group_response_before_write: groups ResponseBeforeWrite from 1;
     detects_truncation_to_high_watermark: replicas TruncateToHighWatermark from 26;

@@ -92,20 +92,13 @@ fn segment_removal_before_replacement_is_caught() {
 #[test]
 fn a_journal_that_is_broken_is_caught() {
     for fault in [
-        Planted::JournalNotAwaited,
-        Planted::JournalForgetsEarly,
         Planted::JournalOutlivesTruncation,
         Planted::JournaledInHeaders,
         Planted::JournaledFramesRolledBack,
         Planted::JournalTakesTorn,
         Planted::JournalLeftOut,
-        Planted::JournalMakesLogs,
-        Planted::ForgottenSequences,
-        Planted::JournalGapIgnored,
-        Planted::JournalKeepsStuck,
         Planted::JournalGenerationRepeats,
         Planted::JournalForgetsQueued,
-        Planted::JournalNotSynced,
         Planted::JournalReleasedUnsynced,
         Planted::StartAboveLog,
     ] {
