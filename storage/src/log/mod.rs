@@ -102,7 +102,9 @@ use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
 pub use copy::{CopyRequest, CopyResult};
 use generation::INITIAL_GENERATION;
-use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
+use millrace_model::{
+    LeaderEpoch, LogId, Offset, ProduceLimits, ProducerStamp, Timestamp, TopicSettings,
+};
 use producer_input::{ProducerInput, TransactionMode};
 pub use read::Block;
 pub use rebuild::{ReplicaSource, Replicas};
@@ -367,13 +369,18 @@ impl<D: Disk> Log<D> {
     /// [`AppendError`].
     pub fn append_copy(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
         self.run_append(|state| {
-            let limits = state.produce_limits;
-            state.produce_limits.max_message_bytes = usize::MAX;
-            state.produce_limits.timestamp_before_max_ms = i64::MAX;
-            state.produce_limits.timestamp_after_max_ms = i64::MAX;
-            let appended = state.append(now, ProducerInput::Batch(batch), TransactionMode::Plain);
-            state.produce_limits = limits;
-            appended
+            let limits = ProduceLimits {
+                max_message_bytes: usize::MAX,
+                timestamp_before_max_ms: i64::MAX,
+                timestamp_after_max_ms: i64::MAX,
+                ..state.produce_limits
+            };
+            state.append(
+                now,
+                ProducerInput::Batch(batch),
+                TransactionMode::Plain,
+                &limits,
+            )
         })
     }
 
@@ -383,7 +390,10 @@ impl<D: Disk> Log<D> {
         input: ProducerInput<'_>,
         mode: TransactionMode,
     ) -> Result<Appended, AppendError> {
-        let appended = self.run_append(|state| state.append(now, input, mode));
+        let appended = self.run_append(|state| {
+            let limits = state.produce_limits;
+            state.append(now, input, mode, &limits)
+        });
         if let Err(AppendError::Sequence(SequenceError::TooManyProducers { .. })) = appended {
             self.shared.storage.producers.warn(&self.name(), now);
         }

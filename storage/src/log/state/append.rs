@@ -8,7 +8,9 @@ use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::scan::FrameSummary;
 use crate::segment::{Segment, SegmentEndState, Stage, is_in_future};
 use crate::{AppendError, Appended, Latch};
-use millrace_model::{FRAME_HEADER_LEN, Frame, MAX_FRAME_LEN, ProducedFrame, Timestamp};
+use millrace_model::{
+    FRAME_HEADER_LEN, Frame, MAX_FRAME_LEN, ProduceLimits, ProducedFrame, Timestamp,
+};
 
 /// The number of producers above which they expire during a copy, and not only in maintenance.
 const EAGER_EXPIRY_PRODUCERS: usize = 1_000;
@@ -20,19 +22,20 @@ impl<D: Disk> State<D> {
         now: Timestamp,
         input: ProducerInput<'_>,
         mode: TransactionMode,
+        limits: &ProduceLimits,
     ) -> Result<Appended, AppendError> {
         self.advance_clock(now);
         let len = input.frame_len();
         self.admit(len)?;
         if self.is_roll_due(len) {
-            let result = self.validate(len, input, mode);
+            let result = self.validate(len, input, mode, limits);
             self.appender.unstage();
             if let Some(appended) = result? {
                 return Ok(appended);
             }
             self.close_segment();
         }
-        let accepted = self.accept(len, input, mode);
+        let accepted = self.accept(len, input, mode, limits);
         self.appender.unstage();
         if self.latch == Some(Latch::Full) && accepted.as_ref().is_ok_and(|a| !a.duplicate) {
             self.latch = None;
@@ -72,9 +75,10 @@ impl<D: Disk> State<D> {
         len: usize,
         input: ProducerInput<'_>,
         mode: TransactionMode,
+        limits: &ProduceLimits,
     ) -> Result<Option<Appended>, AppendError> {
         let buffer = self.appender.stage(len);
-        let frame = input.check(buffer, self.seed, &self.produce_limits, self.clock, mode)?;
+        let frame = input.check(buffer, self.seed, limits, self.clock, mode)?;
         find_duplicate(&self.producers, &self.producer_share, &frame, mode)
     }
 
@@ -131,10 +135,11 @@ impl<D: Disk> State<D> {
         len: usize,
         input: ProducerInput<'_>,
         mode: TransactionMode,
+        limits: &ProduceLimits,
     ) -> Result<Appended, AppendError> {
         let position = self.appender.accepted().clone();
         let buffer = self.appender.stage(len);
-        let frame = input.check(buffer, self.seed, &self.produce_limits, self.clock, mode)?;
+        let frame = input.check(buffer, self.seed, limits, self.clock, mode)?;
         if let Some(duplicate) =
             find_duplicate(&self.producers, &self.producer_share, &frame, mode)?
         {
