@@ -29,12 +29,11 @@ impl<D: Disk> Log<D> {
         let (appender, settings) = (&state.appender, &state.settings);
         let accepted = appender.accepted();
         state.has_small_cached_write()
-            && state.latch.is_none()
-            && !state.needs_repair
-            && !state.writes_in_bulk
+            && state.health.is_intact()
+            && !state.write_mode.is_bulk()
             && appender.readable() == accepted.offset
             && appender.written().segment == accepted.segment
-            && state.unsynced_bytes + (appender.pending_bytes() as u64) < settings.flush_bytes
+            && state.unsynced.bytes() + (appender.pending_bytes() as u64) < settings.flush_bytes
             && accepted.offset.0 - appender.in_log().0 < settings.flush_messages
     }
 
@@ -42,7 +41,9 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn time_to_flush(&self, now: Timestamp) -> Duration {
         let state = self.shared.state.borrow();
-        let age = now.0.saturating_sub(state.unsynced_since.unwrap_or(now).0);
+        let age = now
+            .0
+            .saturating_sub(state.unsynced.since().unwrap_or(now).0);
         let age = u64::try_from(age).unwrap_or(0);
         Duration::from_millis(state.settings.flush_ms.saturating_sub(age))
     }
@@ -63,7 +64,8 @@ impl<D: Disk> Log<D> {
             let state = self.shared.state.borrow();
             state.has_unsynced_writes()
                 && state
-                    .unsynced_since
+                    .unsynced
+                    .since()
                     .is_some_and(|it| state.is_nearly_due(it))
         };
         let synced = if self.written_end() < end {

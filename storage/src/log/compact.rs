@@ -154,7 +154,7 @@ impl<D: Disk> Log<D> {
     fn may_compact(&self, state: &State<D>) -> Result<(), EarlyExit> {
         let is_enabled = self.shared.stop_requests.get() == 0
             && (!state.is_tiered() || is_planted(Planted::TieredCompactedLocally));
-        match is_enabled && state.latch.is_none() && state.truncating.is_none() {
+        match is_enabled && !state.health.is_latched() && state.health.truncation().is_none() {
             true => Ok(()),
             false => Err(EarlyExit::Interrupted),
         }
@@ -361,7 +361,7 @@ impl<D: Disk> Log<D> {
 /// Returns the compactable segments. They end at or below the last stable offset, because later
 /// records may still be aborted.
 fn scope_of<D: Disk>(state: &mut State<D>) -> Option<Scope> {
-    let stable = state.stable_below(state.compact_below);
+    let stable = state.stable_below(state.cleanup.compact_below());
     let properties = state
         .aged_segments()
         .map(|(it, origin)| it.compaction_properties(origin));

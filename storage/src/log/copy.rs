@@ -60,7 +60,7 @@ impl<D: Disk> Log<D> {
 
     async fn read_matching(&self, request: &CopyRequest) -> Result<CopyResult, DiskError> {
         let Range { start, end } = request.offsets;
-        let end = end.min(self.shared.state.borrow().next_lost(start));
+        let end = end.min(self.shared.state.borrow().lost.next_boundary(start));
         let copy = self.read_intact(start..end, request).await?;
         let (Ok(frames), Some((anchor, epoch))) = (&copy, request.anchor) else {
             return Ok(copy);

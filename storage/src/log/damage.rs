@@ -23,7 +23,7 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn has_damage(&self) -> bool {
         let state = self.shared.state.borrow();
-        !state.suspects.is_empty() || matches!(state.latch, Some(Latch::Damaged { .. }))
+        !state.damage.suspects().is_empty() || state.health.is_damaged()
     }
 
     /// Returns the skipped ranges that extend above the log start offset, in offset order.
@@ -31,9 +31,7 @@ impl<D: Disk> Log<D> {
     pub fn lost(&self) -> Vec<LostRange> {
         let state = self.shared.state.borrow();
         let lost = state.lost.iter();
-        lost.filter(|lost| lost.to > state.log_start)
-            .copied()
-            .collect()
+        lost.filter(|lost| lost.to > state.log_start).collect()
     }
 
     /// Returns the skipped range that contains `offset`.
@@ -42,7 +40,6 @@ impl<D: Disk> Log<D> {
         let state = self.shared.state.borrow();
         let mut lost = state.lost.iter();
         lost.find(|lost| (lost.from..lost.to).contains(&offset))
-            .copied()
     }
 
     /// Skips the damaged data, so that the log is contiguous again and accepts appends. `suspects`
@@ -79,11 +76,11 @@ impl<D: Disk> Log<D> {
         let previously_lost = self.lost();
         let suspects = {
             let state = self.shared.state.borrow();
-            let mut all = state.suspects.clone();
+            let mut all = state.damage.suspects().to_vec();
             all.extend(
                 suspects
                     .iter()
-                    .filter(|base| !state.suspects.contains(base)),
+                    .filter(|base| !state.damage.suspects().contains(base)),
             );
             all
         };
@@ -111,7 +108,7 @@ impl<D: Disk> Log<D> {
         if result.is_ok() && !self.is_latched() && self.accepted_end() < known_end {
             // To recovery, an active segment that was cut short looks like a torn write.
             let end = self.accepted_end();
-            self.shared.state.borrow_mut().truncating = Some(end);
+            self.shared.state.borrow_mut().health.begin_truncation(end);
             result = async {
                 self.skip_to(known_end).await?;
                 self.write_all().await
@@ -122,7 +119,7 @@ impl<D: Disk> Log<D> {
             // Invalidate the log's runs in any journal, because they do not continue the repaired
             // log.
             let end = self.accepted_end();
-            self.shared.state.borrow_mut().truncating = Some(end);
+            self.shared.state.borrow_mut().health.begin_truncation(end);
             result = self.begin_next_generation().await;
         }
         self.end_repair(result)?;
@@ -177,7 +174,7 @@ impl<D: Disk> Log<D> {
                     log_start: to.min(state.log_start),
                     truncate_to: Some(Offset::ZERO),
                     deleted: Some(deleted),
-                    tier: state.tiering.stored.map(|tier| StoredTier {
+                    tier: state.tiering.stored().map(|tier| StoredTier {
                         evicted_to: to,
                         ..tier
                     }),
@@ -195,9 +192,8 @@ impl<D: Disk> Log<D> {
     /// Marks a segment as damaged. Returns whether it was not marked before.
     pub(super) fn mark_suspect(&self, base: Offset) -> bool {
         let mut state = self.shared.state.borrow_mut();
-        let is_new = state.segment(base).is_some() && !state.suspects.contains(&base);
+        let is_new = state.segments.at(base).is_some() && state.damage.add_suspect(base);
         if is_new {
-            state.suspects.push(base);
             drop(state);
             self.shared.watch.notify();
         }
@@ -207,11 +203,17 @@ impl<D: Disk> Log<D> {
     /// Returns the base offsets of the segments with known damage.
     pub(super) fn damaged_bases(&self) -> Vec<Offset> {
         let state = self.shared.state.borrow();
-        let latched = match &state.latch {
+        let latched = match state.health.latch() {
             Some(Latch::Damaged { file, .. }) => segment_base(file),
             _ => None,
         };
-        state.suspects.iter().copied().chain(latched).collect()
+        state
+            .damage
+            .suspects()
+            .iter()
+            .copied()
+            .chain(latched)
+            .collect()
     }
 
     /// Writes the pending frames, then rejects appends, and reads at or above the offset that
@@ -223,12 +225,13 @@ impl<D: Disk> Log<D> {
         self.drain().await;
         {
             let mut state = self.shared.state.borrow_mut();
-            match &state.latch {
+            match state.health.latch() {
                 Some(latch @ Latch::Failed(_)) => return Err(latch.clone().into()),
                 Some(Latch::Full) if state.appender.has_pending() => return Err(Latch::Full.into()),
                 _ => {}
             }
-            state.truncating = Some(until(state.appender.accepted().offset));
+            let to = until(state.appender.accepted().offset);
+            state.health.begin_truncation(to);
         }
         if self.shared.state.borrow().has_unsynced_writes() {
             self.sync_written().await.inspect_err(|error| {
@@ -257,14 +260,14 @@ pub(super) struct DrainRequest<'a, D: Disk>(&'a Log<D>);
 
 impl<'a, D: Disk> DrainRequest<'a, D> {
     pub(super) fn new(log: &'a Log<D>) -> Self {
-        log.shared.state.borrow_mut().drain_requests += 1;
+        log.shared.state.borrow_mut().write_mode.begin_drain();
         Self(log)
     }
 }
 
 impl<D: Disk> Drop for DrainRequest<'_, D> {
     fn drop(&mut self) {
-        self.0.shared.state.borrow_mut().drain_requests -= 1;
+        self.0.shared.state.borrow_mut().write_mode.end_drain();
         self.0.shared.watch.notify();
     }
 }

@@ -91,10 +91,11 @@ impl<D: Disk> Log<D> {
                 };
                 break;
             }
-            let is_stale = segment.end <= state.tiering.head.compacted_to.max(state.local_start());
+            let is_stale =
+                segment.end <= state.tiering.head().compacted_to.max(state.local_start());
             // An early eviction is completed by the maintenance that follows its confirmation.
             let is_early = scope == MaintenanceScope::Eviction
-                || scope == MaintenanceScope::Due && segment.end <= state.tiering.due_end;
+                || scope == MaintenanceScope::Due && segment.end <= state.tiering.due_end();
             if segment.end > end || !(is_due || is_stale || is_early) {
                 break;
             }
@@ -130,9 +131,9 @@ impl<D: Disk> Log<D> {
             if state.is_removal_postponed() {
                 return;
             }
-            state.tiering.is_changed = false;
+            state.tiering.set_changed(false);
             // The file is created before the first upload, so that a full disk can overwrite it.
-            let is_tiering_active = state.tiering.head.serial > 0
+            let is_tiering_active = state.tiering.head().serial > 0
                 || state.settings.tiers() && !state.segments.is_empty();
             if !is_tiering_active {
                 return;
@@ -149,7 +150,7 @@ impl<D: Disk> Log<D> {
             let properties = state
                 .aged_segments()
                 .map(|(it, origin)| it.retention_properties(origin));
-            retention::below_start(properties, start, state.retain_from)
+            retention::below_start(properties, start, state.cleanup.retain_from())
         };
         let (count, local_start) = self.take_confirmed(scope);
         match self
@@ -160,7 +161,7 @@ impl<D: Disk> Log<D> {
             Err(error) => {
                 tracing::warn!(log = %self.name(), %error, "could not evict uploaded segments");
                 let mut state = self.shared.state.borrow_mut();
-                state.tiering.is_changed = true;
+                state.tiering.set_changed(true);
                 state.postpone_removal();
             }
         }
@@ -172,12 +173,12 @@ impl<D: Disk> Log<D> {
         let due = self.evictable(scope).segments;
         let stale = self.stale_end();
         let state = &mut *self.shared.state.borrow_mut();
-        let Some(confirmed) = state.tiering.confirmed_end.as_mut().map(std::mem::take) else {
+        let ends = state.segments.range(..due).map(|segment| segment.end);
+        let due_end = ends.clone().fold(stale, Offset::max);
+        let Some(confirmed) = state.tiering.take_confirmed(due_end) else {
             return (due, stale);
         };
         let confirmed = confirmed.max(state.local_start());
-        let ends = state.segments.range(..due).map(|segment| segment.end);
-        state.tiering.due_end = ends.clone().fold(stale, Offset::max);
         let count = ends.take_while(|end| *end <= confirmed).count();
         (count, stale.min(confirmed))
     }
@@ -253,7 +254,7 @@ impl<D: Disk> Log<D> {
     async fn store_starts(&self, mut file: StartFile) -> Result<(), DiskError> {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
         let seed = self.shared.id.checksum_seed();
-        let stored = self.shared.state.borrow().tiering.stored;
+        let stored = self.shared.state.borrow().tiering.stored();
         let is_stored = stored.is_some();
         if let Some(tier) = file.tier.as_mut().filter(|it| it.is_suspended)
             && let Err(error) = storage
@@ -286,7 +287,7 @@ impl<D: Disk> Log<D> {
                 });
             state.log_start = file.log_start;
             state.deleted = file.deleted;
-            state.tiering.stored = file.tier;
+            state.tiering.on_stored(file.tier);
         }
         self.shared.watch.notify();
         Ok(())

@@ -81,11 +81,12 @@ impl<D: Disk> Log<D> {
         }
         let (generation, is_member, has_lost_generation) = {
             let state = self.shared.state.borrow();
-            let is_member = state.journal_progress.is_some();
-            let is_lost = state.has_lost_generation || has_unreadable_start(&state.kept);
-            (state.generation, is_member, is_lost)
+            let is_member = state.journal.is_member();
+            let is_lost =
+                state.journal.has_lost_generation() || has_unreadable_start(state.set_aside.kept());
+            (state.journal.generation(), is_member, is_lost)
         };
-        if generation != 0 && is_member {
+        if is_member {
             return Ok(());
         }
         let is_ambiguous = has_lost_generation || storage.may_have_initial_runs(self.shared.id);
@@ -103,7 +104,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the log's generation, or 0 if it has not used the journal.
     pub(super) fn generation(&self) -> u32 {
-        self.shared.state.borrow().generation
+        self.shared.state.borrow().journal.generation()
     }
 
     /// Returns the generation that starts with a truncation. It becomes durable with the intent,
@@ -141,7 +142,7 @@ impl<D: Disk> Log<D> {
             .replace_start_file(&self.shared.dir, id.checksum_seed(), &file)
             .await?;
         let mut state = self.shared.state.borrow_mut();
-        (state.generation, state.has_lost_generation) = (generation, false);
+        state.journal.reload(generation, false);
         Ok(())
     }
 
@@ -164,8 +165,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn enter_generation(&self, generation: u32) {
         let mut state = self.shared.state.borrow_mut();
         let (journal, in_log) = (self.shared.storage.journal(), state.appender.in_log());
-        state.generation = generation;
-        state.journal_progress =
-            journal.map(|journal| journal.mark_opened(self.shared.id, generation, in_log));
+        let progress = journal.map(|it| it.mark_opened(self.shared.id, generation, in_log));
+        state.journal.enter(generation, progress);
     }
 }

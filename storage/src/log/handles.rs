@@ -29,7 +29,7 @@ impl<D: Disk> Log<D> {
         SegmentKey {
             log: self.shared.number.get(),
             base,
-            version: state.segment(base).map_or(0, |segment| segment.version),
+            version: state.segments.at(base).map_or(0, |segment| segment.version),
         }
     }
 
@@ -73,6 +73,7 @@ impl<D: Disk> Log<D> {
             .shared
             .state
             .borrow()
+            .segments
             .is_being_replaced(key.base, is_missing)
         {
             self.changed().await;
@@ -90,7 +91,7 @@ impl<D: Disk> Log<D> {
     /// Whether `key` identifies the current version of an existing segment.
     pub(super) fn is_current(&self, key: SegmentKey) -> bool {
         let state = self.shared.state.borrow();
-        let segment = state.segment(key.base);
+        let segment = state.segments.at(key.base);
         segment.is_some_and(|segment| self.key_of(segment) == key)
     }
 }

@@ -22,13 +22,13 @@ impl<D: Disk> Log<D> {
         let _guard = self.shared.device_gate.enter().await;
         let latch = {
             let mut state = self.shared.state.borrow_mut();
-            if !state.has_gap {
+            if !state.health.has_gap() {
                 return Ok(false);
             }
-            state.latch.take()
+            state.health.begin_gap_write()
         };
         let written = self.write_after_gap().await;
-        self.shared.state.borrow_mut().latch = latch;
+        self.shared.state.borrow_mut().health.end_gap_write(latch);
         written.map(|()| true)
     }
 
@@ -36,11 +36,12 @@ impl<D: Disk> Log<D> {
         self.write_all().await?;
         let bytes = self.encode_after_gap().await?;
         let position = self.shared.state.borrow().appender.written().clone();
-        let has_file = {
-            let state = self.shared.state.borrow();
-            let segment = state.segment(position.segment);
-            segment.is_some_and(|segment| segment.has_file)
-        };
+        let has_file = self
+            .shared
+            .state
+            .borrow()
+            .segments
+            .has_file(position.segment);
         if !has_file {
             let mode = OpenMode::CreateNew(Durability::OnSync);
             let disk = &self.shared.storage.disk;

@@ -11,7 +11,6 @@
 use super::Log;
 use super::generation::INITIAL_GENERATION;
 use super::recover::write_lost_file;
-use super::relocate::PauseState;
 use super::state::State;
 use crate::disk::{Disk, DiskError};
 use crate::filler;
@@ -69,7 +68,7 @@ impl<D: Disk> Log<D> {
 
     /// See [`Log::stream_writes`].
     pub(crate) fn streams_writes(&self) -> bool {
-        self.shared.state.borrow().streams_writes
+        self.shared.state.borrow().write_mode.is_streaming()
     }
 
     /// Bytes of frames that are accepted, not written and not in the journal.
@@ -101,17 +100,16 @@ impl<D: Disk> Log<D> {
         state.appender.copy_unjournaled(out);
         let run = JournalRun {
             log: self.shared.id,
-            generation: state.generation,
+            generation: state.journal.generation(),
             base: state.appender.next_to_journal(),
             next: state.appender.accepted().offset,
             in_log: state.appender.in_log(),
-            broker: match state.generation {
+            broker: match state.journal.generation() {
                 INITIAL_GENERATION => self.shared.storage.broker(),
                 _ => 0,
             },
         };
-        let progress = state.journal_progress.clone();
-        (run, progress.expect("the log uses the journal"))
+        (run, state.journal.progress())
     }
 
     /// Records that the frames of [`Log::copy_for_journal`] have a place in a write. The log must
@@ -141,7 +139,7 @@ impl<D: Disk> Log<D> {
     pub(crate) fn on_run_durable(&self, run: &JournalRun) {
         {
             let mut state = self.shared.state.borrow_mut();
-            if state.generation != run.generation {
+            if state.journal.generation() != run.generation {
                 // The log was truncated in the meantime.
                 return;
             }
@@ -162,7 +160,7 @@ impl<D: Disk> Log<D> {
         };
         let (id, generation) = (self.shared.id, self.generation());
         let _read_guard = journal.lock_for_read(id).await;
-        let has_lost_generation = self.shared.state.borrow().has_lost_generation;
+        let has_lost_generation = self.shared.state.borrow().journal.has_lost_generation();
         if has_lost_generation && !self.is_latched() && journal.has_needed_runs(id) {
             // Without the generation, it is unknown whether the runs continue the log. Leave them
             // in the journal.
@@ -188,7 +186,7 @@ impl<D: Disk> Log<D> {
                         end,
                         "records are missing before those in the journal",
                     );
-                    self.shared.state.borrow_mut().has_gap = true;
+                    self.shared.state.borrow_mut().health.on_gap();
                     break;
                 }
                 self.skip_to(run.base).await?;
@@ -216,10 +214,10 @@ impl<D: Disk> Log<D> {
         let mut state = self.shared.state.borrow_mut();
         let in_log = state.appender.in_log();
         let progress = journal.mark_opened(id, generation, in_log);
-        if state.latch.is_some() {
+        if state.health.is_latched() {
             progress.mark_stuck();
         }
-        state.journal_progress = Some(progress);
+        state.journal.on_replayed(progress);
         Ok(())
     }
 
@@ -253,7 +251,7 @@ impl<D: Disk> Log<D> {
         let (seed, mut lost, position) = {
             let state = self.shared.state.borrow();
             let position = state.appender.accepted().clone();
-            (state.seed, state.lost.clone(), position)
+            (state.seed, Vec::from_iter(state.lost.iter()), position)
         };
         let from = position.offset;
         let skipped_at = self.shared.state.borrow().clock;
@@ -270,7 +268,7 @@ impl<D: Disk> Log<D> {
         write_lost_file(&self.shared.storage, &self.shared.dir, seed, &lost).await?;
         let filler = {
             let mut state = self.shared.state.borrow_mut();
-            state.lost = lost;
+            state.lost.reload(lost);
             let epoch = state.epochs.latest().unwrap_or_default();
             let filler = filler::covering_frames(from..to, epoch, skipped_at, seed);
             for frame in frames::iter_frames(&filler) {
@@ -324,7 +322,7 @@ impl<D: Disk> Log<D> {
         let position = state.appender.accepted().clone();
         let file = segment_name(position.segment);
         tracing::error!(log = %self.name(), %offset, reason, "the log is damaged at its end");
-        state.latch = Some(Latch::Damaged {
+        state.health.on_damage(Latch::Damaged {
             offset,
             file: file.into(),
             position: position.position,
@@ -335,13 +333,11 @@ impl<D: Disk> Log<D> {
 impl<D: Disk> State<D> {
     /// Whether the log has frames that the journal can take.
     fn may_use_journal(&self) -> bool {
-        let syncs_each_write = !self.settings.write_caching && !self.writes_in_bulk;
+        let syncs_each_write = !self.settings.write_caching && !self.write_mode.is_bulk();
         // A failed write may have left data after the written end, which recovery would use in
         // preference to the journal.
-        let is_healthy = self.latch.is_none() && !self.needs_repair && self.truncating.is_none();
-        let is_member = self.journal_progress.is_some()
-            && self.generation != 0
-            && self.writes == PauseState::Running;
+        let is_healthy = self.health.is_intact() && self.health.truncation().is_none();
+        let is_member = self.journal.is_member() && self.write_mode.is_running();
         is_member && syncs_each_write && is_healthy && self.appender.has_frames_to_journal()
     }
 

@@ -10,11 +10,10 @@
 use super::Log;
 use super::cached::MAX_WRITE_DELAY;
 use super::state::State;
-use crate::appender::{FramePlacement, Write};
+use crate::appender::Write;
 use crate::disk::{Disk, DiskError, File};
 use crate::files::AccessMode;
 use crate::position::Position;
-use crate::scan::FrameSummary;
 use millrace_model::{Offset, Timestamp};
 use std::time::Duration;
 
@@ -42,7 +41,10 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn deferred_from(&self) -> Option<Offset> {
         let state = self.shared.state.borrow();
-        let deferred = state.deferred.filter(|_| state.latch.is_none());
+        let deferred = state
+            .unsynced
+            .deferred()
+            .filter(|_| !state.health.is_latched());
         deferred.map(|frame| frame.base)
     }
 
@@ -51,7 +53,8 @@ impl<D: Disk> Log<D> {
         let can_wait = {
             let state = self.shared.state.borrow();
             state
-                .deferred
+                .unsynced
+                .deferred()
                 .is_some_and(|it| !state.is_nearly_due(it.accepted_at))
         };
         if !can_wait {
@@ -64,7 +67,7 @@ impl<D: Disk> Log<D> {
     pub(super) async fn write_deferred(&self) -> Result<(), DiskError> {
         let (written, page) = {
             let state = self.shared.state.borrow();
-            if state.deferred.is_none() {
+            if state.unsynced.deferred().is_none() {
                 return Ok(());
             }
             let page = self.shared.storage.page_of(state.appender.written_tail());
@@ -74,34 +77,23 @@ impl<D: Disk> Log<D> {
         self.claim(at, page.as_ref().len()).await;
         let file = self.file(written.segment, AccessMode::WriteOnSync).await?;
         file.write_at(&page, at.0).await?;
-        self.shared.state.borrow_mut().deferred = None;
+        self.shared.state.borrow_mut().unsynced.set_deferred(None);
         self.shared.tail.borrow_mut().mark_written(written.offset);
         Ok(())
     }
 }
 
 impl<D: Disk> State<D> {
-    /// Tracks the boundary frame of the open append buffer. The first frame of a write is never
-    /// one, because the write would store no frame.
-    pub(super) fn record_boundary(&mut self, frame: &FrameSummary, placement: FramePlacement) {
-        if placement.write_at.is_some() {
-            self.boundary = None;
-        } else if placement.frame_at <= placement.frame_at.plus(frame.len).block_floor() {
-            self.boundary = Some(BoundaryFrame {
-                base: frame.base,
-                position: placement.frame_at,
-                accepted_at: self.clock,
-            });
-        }
-    }
-
     /// Returns the boundary frame of `write` if its last block can be deferred.
     pub(super) fn deferrable(&self, write: &Write<D>) -> Option<BoundaryFrame> {
         let flush_ms = self.settings.flush_ms;
-        self.boundary.filter(|frame| {
+        self.unsynced.boundary().filter(|frame| {
             self.settings.write_caching
                 && Duration::from_millis(flush_ms) <= MAX_WRITE_DELAY
-                && self.unsynced_since.is_some_and(|it| self.is_nearly_due(it))
+                && self
+                    .unsynced
+                    .since()
+                    .is_some_and(|it| self.is_nearly_due(it))
                 && self.age_ms(frame.accepted_at) < flush_ms / RECENT_DIVISOR
                 && (write.base..write.next).contains(&frame.base)
                 && frame.base >= self.appender.next_to_journal()
@@ -111,7 +103,8 @@ impl<D: Disk> State<D> {
 
     /// Returns the offset below which all frames can be read from the files.
     pub(super) fn written_end(&self) -> Offset {
-        self.deferred
+        self.unsynced
+            .deferred()
             .map_or(self.appender.written().offset, |frame| frame.base)
     }
 }

@@ -72,7 +72,7 @@ impl<D: Disk> Log<D> {
     /// has been written.
     pub(super) fn block_range(&self, offset: Offset) -> Option<BlockRange> {
         let state = self.shared.state.borrow();
-        let segment = state.segment_of(offset)?;
+        let segment = state.segments.containing(offset)?;
         let data_end = written_data_end(&state, segment);
         let span = segment.index.as_ref()?.block_of(offset, data_end)?;
         let key = BlockKey {
@@ -104,7 +104,7 @@ impl<D: Disk> Log<D> {
         is_excluded: impl Fn(BlockKey, Position) -> bool,
     ) -> BlockRange {
         let (state, storage) = (self.shared.state.borrow(), &self.shared.storage);
-        let Some(segment) = state.segment(block_range.key.segment.base) else {
+        let Some(segment) = state.segments.at(block_range.key.segment.base) else {
             return block_range;
         };
         let Some(index) = &segment.index else {
@@ -134,7 +134,7 @@ impl<D: Disk> Log<D> {
     /// Returns the first offset after these blocks.
     pub(super) fn offset_after(&self, block_range: &BlockRange) -> Option<Offset> {
         let state = self.shared.state.borrow();
-        let segment = state.segment(block_range.key.segment.base)?;
+        let segment = state.segments.at(block_range.key.segment.base)?;
         let next = segment
             .index
             .as_ref()?
@@ -273,7 +273,7 @@ impl<D: Disk> Log<D> {
     /// Whether a truncation changed the segment's file during the read, which explains an apparent
     /// corruption. Waits for a truncation in progress.
     async fn was_truncated(&self, key: SegmentKey) -> bool {
-        while self.shared.state.borrow().is_truncation_pending() {
+        while self.shared.state.borrow().health.is_truncation_pending() {
             self.changed().await;
         }
         !self.is_current(key)
@@ -322,7 +322,7 @@ impl<D: Disk> Log<D> {
             let index = self.read_index(&segment).await?;
             // If the segment was replaced in the meantime, this index is stale.
             if self.is_current(self.key_of(&segment))
-                && let Some(segment) = self.shared.state.borrow_mut().segment_mut(segment.base)
+                && let Some(segment) = self.shared.state.borrow_mut().segments.at_mut(segment.base)
             {
                 segment.index = index.map(Rc::new);
             }
@@ -333,7 +333,7 @@ impl<D: Disk> Log<D> {
     /// Returns the segment that contains `offset` if its index is not loaded.
     fn unindexed_segment(&self, offset: Offset) -> Option<Segment> {
         let state = self.shared.state.borrow();
-        let segment = state.segment_of(offset)?;
+        let segment = state.segments.containing(offset)?;
         (segment.is_sealed() && segment.index.is_none()).then(|| segment.clone())
     }
 
@@ -425,9 +425,12 @@ pub(super) fn append_frame(runs: &mut Vec<Run>, at: usize, frame: &FrameSummary)
 fn written_data_end<D: Disk>(state: &State<D>, segment: &Segment) -> Position {
     let written = state.appender.written();
     match segment.base == written.segment {
-        true => segment
-            .data_end
-            .min(state.deferred.map_or(written.position, |it| it.position)),
+        true => segment.data_end.min(
+            state
+                .unsynced
+                .deferred()
+                .map_or(written.position, |it| it.position),
+        ),
         false => segment.data_end,
     }
 }

@@ -67,7 +67,7 @@ impl<D: Disk> Log<D> {
             state.update_expiry();
             state.expire_producers();
             if state.is_retry_due() {
-                state.retry();
+                state.health.clear_full();
             }
         }
         if self.check_writable().is_err() {
@@ -94,7 +94,7 @@ impl<D: Disk> Log<D> {
     /// segment reuses a deleted file.
     #[must_use]
     pub fn exceeds_retention_size(&self) -> bool {
-        self.shared.state.borrow().exceeds_retention_size
+        self.shared.state.borrow().cleanup.exceeds_retention()
     }
 
     /// Returns the expiry time at which retention will next have something to delete if the log
@@ -117,14 +117,15 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let state = self.shared.state.borrow();
-        if state.latch.is_some() {
+        if state.health.is_latched() {
             return state.retry_at();
         }
         let after = |from: Timestamp, ms: u64| {
             Timestamp(from.0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
         };
         let unflushed = state
-            .unsynced_since
+            .unsynced
+            .since()
             .filter(|_| state.settings.write_caching);
         let flush_at = unflushed.map(|since| after(since, state.settings.flush_ms));
         let open = state
@@ -135,9 +136,12 @@ impl<D: Disk> Log<D> {
             true => state.clock,
             false => after(segment.created, state.segment_age_ms()),
         });
-        let immediate = (state.exceeds_retention_size || state.tiering.is_changed)
-            .then_some(state.clock.max(state.retry_removal_at));
-        let release = state.in_use_since.map(|since| after(since, IDLE_AFTER_MS));
+        let immediate = (state.cleanup.exceeds_retention() || state.tiering.is_changed())
+            .then_some(state.clock.max(state.cleanup.retry_at()));
+        let release = state
+            .activity
+            .in_use_since()
+            .map(|since| after(since, IDLE_AFTER_MS));
         let compact_at = self.next_compaction_check(&state);
         let is_finite = |at: &Timestamp| at.0 < i64::MAX;
         [flush_at, seal_at, immediate, release, compact_at]
@@ -239,7 +243,11 @@ impl<D: Disk> Log<D> {
         if is_postponed {
             return;
         }
-        self.shared.state.borrow_mut().exceeds_retention_size = false;
+        self.shared
+            .state
+            .borrow_mut()
+            .cleanup
+            .set_exceeds_retention(false);
         if self.removable(scope).segments == 0 {
             return;
         }
@@ -264,7 +272,9 @@ impl<D: Disk> Log<D> {
 
     fn is_device_work_due(&self, scope: MaintenanceScope) -> bool {
         let state = self.shared.state.borrow();
-        let retry = state.latch.is_none() && state.needs_repair && state.appender.has_pending();
+        let retry = !state.health.is_latched()
+            && state.health.needs_repair()
+            && state.appender.has_pending();
         drop(state);
         retry || self.is_flush_due() || self.is_seal_due(scope)
     }
@@ -273,7 +283,8 @@ impl<D: Disk> Log<D> {
         let state = self.shared.state.borrow();
         let flush_ms = i64::try_from(state.settings.flush_ms).unwrap_or(i64::MAX);
         let since = state
-            .unsynced_since
+            .unsynced
+            .since()
             .filter(|_| state.settings.write_caching);
         since.is_some_and(|since| state.clock.0.saturating_sub(since.0) >= flush_ms)
     }
@@ -334,7 +345,11 @@ impl<D: Disk> Log<D> {
             .aged_segments()
             .map(|(it, origin)| it.retention_properties(origin));
         ExpiredSegments {
-            segments: retention::below_start(properties, state.log_start, state.retain_from),
+            segments: retention::below_start(
+                properties,
+                state.log_start,
+                state.cleanup.retain_from(),
+            ),
             ..ExpiredSegments::default()
         }
     }
@@ -344,7 +359,7 @@ impl<D: Disk> Log<D> {
         let properties = state
             .aged_segments()
             .map(|it| expiry_properties(&state, it));
-        let (log_start, retain_from) = (state.log_start, state.retain_from);
+        let (log_start, retain_from) = (state.log_start, state.cleanup.retain_from());
         retention::expired(
             properties,
             &state.settings,
@@ -366,7 +381,7 @@ impl<D: Disk> Log<D> {
             let state = self.shared.state.borrow();
             state.segments[count - 1].end.max(state.log_start)
         };
-        if self.shared.state.borrow().tiering.stored.is_some() {
+        if self.shared.state.borrow().tiering.stored().is_some() {
             return self.advance_starts(start, count).await;
         }
         // A segment without a file cannot define the start: the log would reopen at its last
@@ -378,9 +393,9 @@ impl<D: Disk> Log<D> {
         };
         match self.advance_start(start, count).await {
             Err(error) if error.is_full() && fallback_count > 0 => {
-                self.shared.state.borrow_mut().removing = true;
+                self.shared.state.borrow_mut().segments.begin_removal();
                 let removed = self.remove_without_start_file(fallback_count).await;
-                self.shared.state.borrow_mut().removing = false;
+                self.shared.state.borrow_mut().segments.end_removal();
                 self.shared.watch.notify();
                 return removed.map(|()| fallback_count);
             }
@@ -393,7 +408,7 @@ impl<D: Disk> Log<D> {
     /// Removes the `count` oldest segments, which the log-start file no longer includes.
     pub(super) async fn recycle_oldest(&self, count: usize) -> Result<(), DiskError> {
         for _ in 0..count {
-            let segment = self.shared.state.borrow_mut().segments.pop_front();
+            let segment = self.shared.state.borrow_mut().segments.pop_oldest();
             let Some(segment) = segment else { break };
             self.recycle(&segment).await?;
         }
@@ -425,7 +440,7 @@ impl<D: Disk> Log<D> {
                 .inspect_err(|error| self.latch_permanently(&error.to_string()))?;
             {
                 let mut state = self.shared.state.borrow_mut();
-                state.segments.pop_front();
+                state.segments.pop_oldest();
                 state.log_start = state.log_start.max(segment.end);
             }
             storage.files.close(self.key_of(&segment));
@@ -447,7 +462,7 @@ impl<D: Disk> Log<D> {
     /// Writes the log-start file for a log that starts at `to` without its `count` oldest segments,
     /// then advances the start.
     async fn advance_start(&self, to: Offset, count: usize) -> Result<(), DiskError> {
-        if self.shared.state.borrow().tiering.stored.is_some() {
+        if self.shared.state.borrow().tiering.stored().is_some() {
             return self.advance_starts(to, 0).await.map(drop);
         }
         let deleted_state = self.shared.state.borrow().deleted.clone();
@@ -521,13 +536,8 @@ impl<D: Disk> Log<D> {
     /// Releases the resources that only an active log needs.
     fn release(&self) -> usize {
         let mut state = self.shared.state.borrow_mut();
-        let sealed = state
-            .segments
-            .iter_mut()
-            .filter(|segment| segment.is_sealed());
-        let indexes = sealed.filter_map(|segment| segment.index.take());
-        let released: usize = indexes.map(|index| index.heap_bytes()).sum();
-        state.in_use_since = None;
+        let released = state.segments.release_indexes();
+        state.activity.on_released();
         drop(state);
         self.shared
             .storage
@@ -540,15 +550,12 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Whether the log has been unused for [`IDLE_AFTER_MS`]. Reads carry no timestamp, so any read
-    /// since the last check counts as happening now.
+    /// Whether the log has been unused for [`IDLE_AFTER_MS`].
     fn is_idle(&self) -> bool {
         let mut state = self.shared.state.borrow_mut();
-        if std::mem::take(&mut state.was_read) {
-            state.in_use_since = Some(state.clock);
-        }
         let clock = state.clock;
-        state.in_use_since.is_some_and(|since| {
+        state.activity.date_reads(clock);
+        state.activity.in_use_since().is_some_and(|since| {
             u64::try_from(clock.0.saturating_sub(since.0)).is_ok_and(|idle| idle >= IDLE_AFTER_MS)
         })
     }
@@ -562,7 +569,7 @@ fn expiry_properties<D: Disk>(
 ) -> SegmentProperties {
     let mut properties = segment.retention_properties(origin);
     if state.has_evicted() {
-        properties.newest_timestamp = properties.newest_timestamp.max(state.tiering.head.newest);
+        properties.newest_timestamp = properties.newest_timestamp.max(state.tiering.head().newest);
     }
     properties
 }

@@ -6,7 +6,7 @@ use super::Log;
 use super::state::State;
 use crate::disk::Disk;
 use crate::scan::FrameSummary;
-use crate::{AppendError, Appended, Latch};
+use crate::{AppendError, Appended};
 
 impl<D: Disk> Log<D> {
     /// Appends a batch or marker in the current leader epoch, with `appended_at` as its append time.
@@ -53,9 +53,7 @@ impl<D: Disk> State<D> {
         let frame = Frame::mirror(buffer, batch, self.epoch, appended_at, self.seed);
         let frame = FrameSummary::from_frame(&frame);
         self.commit_staged_copy(&frame);
-        if self.latch == Some(Latch::Full) {
-            self.latch = None;
-        }
+        self.health.clear_full();
         Ok(Appended {
             base_offset: frame.base,
             next_offset: frame.next,

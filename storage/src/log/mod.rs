@@ -244,9 +244,7 @@ impl<D: Disk> Drop for LogShared<D> {
     fn drop(&mut self) {
         self.storage.cache.evict_log(self.number.get());
         self.storage.files.close_log(self.number.get());
-        if let Some(progress) = &self.state.borrow().journal_progress {
-            progress.mark_stuck();
-        }
+        self.state.borrow().journal.mark_stuck();
         self.forget_spares();
     }
 }
@@ -437,7 +435,7 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn needs_writer(&self) -> bool {
         let state = self.shared.state.borrow();
-        state.latch.is_none()
+        !state.health.is_latched()
             && state.appender.has_pending()
             && !self.shared.device_gate.is_locked()
     }
@@ -490,7 +488,7 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn has_room(&self, len: usize) -> bool {
         let state = self.shared.state.borrow();
-        state.latch.is_some() || state.has_room(len)
+        state.health.is_latched() || state.has_room(len)
     }
 
     /// Resolves when [`Log::ack_end`], [`Log::written_end`], [`Log::readable_end`],
@@ -517,13 +515,13 @@ impl<D: Disk> Log<D> {
     /// Returns the reason why the log rejects appends, if it does.
     #[must_use]
     pub fn latch_reason(&self) -> Option<Latch> {
-        self.shared.state.borrow().latch.clone()
+        self.shared.state.borrow().health.latch().cloned()
     }
 
     /// Whether the log is read-only, either permanently or until space is available.
     #[must_use]
     pub fn is_latched(&self) -> bool {
-        self.shared.state.borrow().latch.is_some()
+        self.shared.state.borrow().health.is_latched()
     }
 
     /// Returns the log's problem for operators: why it [takes no appends](Log::latch_reason), or damage
@@ -531,41 +529,39 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn problem(&self) -> Option<LogProblem> {
         let state = self.shared.state.borrow();
-        let full = state.is_full_reported.then_some(Latch::Full);
-        if let Some(latch) = state.latch.clone().or(full) {
+        let full = state.health.is_full_reported().then_some(Latch::Full);
+        if let Some(latch) = state.health.latch().cloned().or(full) {
             return Some(LogProblem::Latched(latch));
         }
-        if let Some(base) = state.suspects.first() {
+        if let Some(base) = state.damage.suspects().first() {
             return Some(LogProblem::Damaged(segment_name(*base).into()));
         }
-        let lost = state.lost.iter().find(|lost| state.reports_loss(lost));
-        lost.copied().map(LogProblem::Lost)
+        let lost = state.lost.first_reported(state.log_start);
+        lost.map(LogProblem::Lost)
     }
 
     /// Whether [`Log::problem`] would report a problem.
     #[must_use]
     pub fn has_problem(&self) -> bool {
         let state = self.shared.state.borrow();
-        state.latch.is_some()
-            || state.is_full_reported
-            || !state.suspects.is_empty()
-            || state.lost.iter().any(|lost| state.reports_loss(lost))
+        state.health.is_latched()
+            || state.health.is_full_reported()
+            || !state.damage.suspects().is_empty()
+            || state.lost.first_reported(state.log_start).is_some()
     }
 
     /// Whether the disk was full at the last write.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
-        self.shared.state.borrow().is_full_reported
+        self.shared.state.borrow().health.is_full_reported()
     }
 
     /// Signals that space may be available again, so that the next append is attempted immediately.
     /// If it fails, the log reports a full disk again.
     pub fn on_space_available(&self) {
         let mut state = self.shared.state.borrow_mut();
-        state.is_full_reported = false;
-        if state.latch == Some(Latch::Full) {
-            state.retry();
-        }
+        state.health.report_full(false);
+        state.health.clear_full();
         drop(state);
         self.shared.watch.notify();
     }
@@ -613,12 +609,7 @@ impl<D: Disk> Log<D> {
 
     /// Applies changed topic settings.
     pub fn apply_settings(&self, settings: Rc<TopicSettings>) {
-        {
-            let mut state = self.shared.state.borrow_mut();
-            state.acked_floor = state.ack_end().max(state.acked_floor);
-            state.produce_limits = settings.produce_limits();
-            state.settings = settings;
-        }
+        self.shared.state.borrow_mut().apply_settings(settings);
         self.shared.watch.notify();
     }
 

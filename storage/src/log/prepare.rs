@@ -59,7 +59,7 @@ impl<D: Disk> Log<D> {
             let state = self.shared.state.borrow();
             let base = state.appender.written().segment;
             let is_open = |it: &Segment| matches!(it.stage, Stage::Open) && it.has_file;
-            if !state.segment(base).is_some_and(is_open) {
+            if !state.segments.at(base).is_some_and(is_open) {
                 return;
             }
             (base, state.settings.segment_bytes)
@@ -80,9 +80,9 @@ impl<D: Disk> Log<D> {
     fn due_preparation(&self) -> Option<(Offset, Preparation)> {
         let state = self.shared.state.borrow();
         let base = state.appender.written().segment;
-        let segment = state.segment(base)?;
+        let segment = state.segments.at(base)?;
         let is_open = matches!(segment.stage, Stage::Open) && segment.has_file;
-        if !is_open || state.latch.is_some() || state.needs_repair {
+        if !is_open || !state.health.is_intact() {
             return None;
         }
         let preparation = state.space.plan(state.settings.segment_bytes)?;

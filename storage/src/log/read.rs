@@ -39,7 +39,13 @@ impl<D: Disk> Log<D> {
         let map_error = |error| self.to_tiered_error(error);
         // Stop at the boundary of a lost range, so that the reader learns of the loss before
         // reading past it.
-        let bound = self.shared.state.borrow().next_lost(from).min(end_offset);
+        let bound = self
+            .shared
+            .state
+            .borrow()
+            .lost
+            .next_boundary(from)
+            .min(end_offset);
         let mut runs = self
             .read_up_to(range, from, max_bytes, bound)
             .await
@@ -89,7 +95,7 @@ impl<D: Disk> Log<D> {
         if from >= readable {
             return Ok(Vec::new());
         }
-        self.shared.state.borrow_mut().was_read = true;
+        self.shared.state.borrow_mut().activity.on_read();
         match read(readable).await {
             // The data may have been removed during the read.
             Err(error) => match from >= self.check_range(&range, from)? {
@@ -117,7 +123,11 @@ impl<D: Disk> Log<D> {
                 let next = self.add_from_stretch(&part, from, max_bytes, end_offset, &mut runs);
                 if self.block_range(next).is_some_and(|it| it.key == part.key) {
                     // Read-ahead would load this block again.
-                    self.shared.state.borrow_mut().record_read(from, next);
+                    self.shared
+                        .state
+                        .borrow_mut()
+                        .activity
+                        .record_read(from, next);
                     return Ok(runs);
                 }
             } else {
@@ -217,7 +227,7 @@ impl<D: Disk> Log<D> {
         let state = self.shared.state.borrow();
         state.check_local(last)?;
         loaded?;
-        let Some(segment) = state.segment_of(last) else {
+        let Some(segment) = state.segments.containing(last) else {
             return Ok(None);
         };
         let entries = segment.index.as_ref().map_or(&[][..], |it| it.entries());
@@ -279,10 +289,14 @@ impl<D: Disk> Log<D> {
     ) -> Result<Offset, ReadError> {
         let state = self.shared.state.borrow();
         let Range { start, end } = range(&state);
-        if let Some(Latch::Damaged { .. }) = &state.latch
+        if let Some(Latch::Damaged { file, position, .. }) = state.health.latch()
             && from >= end
         {
-            return Err(self.damage_at_end(&state.latch));
+            return Err(ReadError::Damaged {
+                path: self.shared.dir.join(&**file),
+                position: *position,
+                reason: "found when the log was opened".to_owned(),
+            });
         }
         if from < start || from > end {
             return Err(ReadError::OutOfRange {
@@ -292,17 +306,6 @@ impl<D: Disk> Log<D> {
             });
         }
         Ok(end.min(state.appender.readable()))
-    }
-
-    fn damage_at_end(&self, latch: &Option<Latch>) -> ReadError {
-        let Some(Latch::Damaged { file, position, .. }) = latch else {
-            unreachable!("the caller has seen the damage");
-        };
-        ReadError::Damaged {
-            path: self.shared.dir.join(&**file),
-            position: *position,
-            reason: "found when the log was opened".to_owned(),
-        }
     }
 
     /// Appends the contiguous cached frames from `from` on to `runs`.
@@ -465,7 +468,7 @@ impl<D: Disk> Log<D> {
             let (end, may_hold) = {
                 let state = self.shared.state.borrow();
                 state.check_local(from)?;
-                let Some(segment) = state.segment_of(from) else {
+                let Some(segment) = state.segments.containing(from) else {
                     return Ok(None);
                 };
                 (segment.end, segment.max_timestamp >= timestamp)
@@ -476,7 +479,8 @@ impl<D: Disk> Log<D> {
                 state.check_local(from)?;
                 loaded?;
                 let index = state
-                    .segment_of(from)
+                    .segments
+                    .containing(from)
                     .and_then(|segment| segment.index.as_ref());
                 let found = index.and_then(|index| index.first_with_timestamp(from, timestamp));
                 if found.is_some() {

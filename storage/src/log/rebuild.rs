@@ -68,7 +68,7 @@ impl<D: Disk> Log<D> {
         // A latched log is reported below.
         let _ = self.confirm_last_write().await;
         if self.preserve_gap().await? {
-            self.shared.state.borrow_mut().has_gap = false;
+            self.shared.state.borrow_mut().health.on_gap_preserved();
         }
         let _guards = (
             self.without_compaction().await,
@@ -104,7 +104,7 @@ impl<D: Disk> Log<D> {
             self.end_truncation();
             return Ok(());
         }
-        let suspects = self.shared.state.borrow().suspects.clone();
+        let suspects = self.shared.state.borrow().damage.suspects().to_vec();
         if let Err(error) = self.rerun_recovery(None).await {
             // The indexes in memory no longer describe the files.
             self.fail(&error.to_string());
@@ -214,7 +214,7 @@ impl<D: Disk> Log<D> {
         let (mut damaged, last, written_segment) = {
             let state = self.shared.state.borrow();
             let suspects = state.segments.iter().filter(|it| {
-                state.suspects.contains(&it.base)
+                state.damage.suspects().contains(&it.base)
                     || it.is_sealed() && files.binary_search(&it.base).is_err()
             });
             let damaged: BTreeMap<_, _> = suspects.map(|it| (it.base, it.end)).collect();

@@ -17,7 +17,7 @@ use super::removal::{Disposal, Extent, Proof};
 use super::repair::ScanResult;
 use super::seal::SegmentEnd;
 use super::set_aside::TruncationBackup;
-use super::state::RecoveredLog;
+use super::state::{RecoveredLog, SetAsideFiles};
 use super::unreadable::PartialRead;
 use crate::appender::{Appender, LogPosition};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
@@ -433,9 +433,7 @@ impl<D: Disk> Recovery<'_, D> {
             has_lost_generation: self.has_lost_start && self.repair_plan.is_none(),
             latch: self.damage,
             lost: self.lost,
-            backups: self.backups,
-            kept: self.kept,
-            invalid_tail: self.invalid_tail,
+            set_aside: SetAsideFiles::new(self.backups, self.kept, self.invalid_tail),
             space: Space::of_file(self.last_file_len),
         };
         self.report

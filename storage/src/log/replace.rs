@@ -190,17 +190,19 @@ impl<D: Disk> Log<D> {
                 storage.disk.remove_file(&self.path(base)).await?;
             }
         }
-        self.shared.state.borrow_mut().replacing = Some(base..new.end);
+        self.shared
+            .state
+            .borrow_mut()
+            .segments
+            .begin_replacement(base..end);
         let temp_path = self.shared.dir.join(clean_name(base));
         let renamed = storage.disk.rename(&temp_path, &self.path(base)).await;
-        {
-            let mut state = self.shared.state.borrow_mut();
-            state.replacing = None;
-            if renamed.is_ok() {
-                state.replace_segments(new);
-                state.merged.extend(merged);
-            }
-        }
+        let new = renamed.is_ok().then_some(new);
+        self.shared
+            .state
+            .borrow_mut()
+            .segments
+            .end_replacement(new, merged);
         // Wake the readers that are waiting for the file.
         self.shared.watch.notify();
         renamed?;
@@ -224,7 +226,7 @@ impl<D: Disk> Log<D> {
     /// The caller must hold `changes_gate`.
     pub(super) async fn remove_merged(&self) -> Result<(), DiskError> {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
-        if self.shared.state.borrow().merged.is_empty() {
+        if self.last_merged().is_none() {
             return Ok(());
         }
         storage.disk.sync_dir(dir).await?;
@@ -233,13 +235,13 @@ impl<D: Disk> Log<D> {
                 Err(error) if !error.is_not_found() => return Err(error),
                 _ => {}
             }
-            self.shared.state.borrow_mut().merged.pop();
+            self.shared.state.borrow_mut().segments.on_merged_removed();
         }
         storage.disk.sync_dir(dir).await
     }
 
     fn last_merged(&self) -> Option<Offset> {
-        self.shared.state.borrow().merged.last().copied()
+        self.shared.state.borrow().segments.last_merged()
     }
 }
 

@@ -95,7 +95,11 @@ impl<D: Disk> Log<D> {
     /// here. A replicated log must never reuse an offset within an epoch, so a write that was sent
     /// cannot be rolled back, even on a full disk.
     pub fn stream_writes(&self, streams: bool) {
-        self.shared.state.borrow_mut().streams_writes = streams;
+        self.shared
+            .state
+            .borrow_mut()
+            .write_mode
+            .set_streaming(streams);
     }
 
     /// Like [`Log::read`], for a follower: the range is [`LogEnds::stored`] to
@@ -144,7 +148,11 @@ impl<D: Disk> Log<D> {
     /// Prevents retention from deleting records at or above `offset`, so that uncommitted records
     /// never expire.
     pub fn retain_from(&self, offset: Offset) {
-        self.shared.state.borrow_mut().retain_from = offset;
+        self.shared
+            .state
+            .borrow_mut()
+            .cleanup
+            .limit_retention(offset);
     }
 
     /// Limits compaction to offsets below `offset`, the committed end. An uncommitted record may be
@@ -152,7 +160,7 @@ impl<D: Disk> Log<D> {
     /// marker below `offset` are also completed.
     pub fn compact_below(&self, offset: Offset) {
         let mut state = self.shared.state.borrow_mut();
-        state.compact_below = offset;
+        state.cleanup.limit_compaction(offset);
         state.commit(offset);
     }
 
@@ -178,7 +186,7 @@ impl<D: Disk> Log<D> {
         if !state.settings.cleanup_policy.compacts() && !was_compacted {
             return Offset::ZERO;
         }
-        let replacing = state.replacing.as_ref().map(|range| range.end);
+        let replacing = state.segments.replacement().map(|range| range.end);
         let ends = segments().map(|segment| segment.complete_from);
         ends.chain(replacing).max().unwrap_or_default()
     }

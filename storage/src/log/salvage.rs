@@ -2,7 +2,6 @@
 
 use super::Log;
 use super::unreadable::PartialRead;
-use crate::Latch;
 use crate::disk::{Disk, DiskError, OpenMode};
 use crate::layout::segment_base;
 use crate::position::Position;
@@ -137,7 +136,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether recovery has stopped at damage, so that the log has not loaded its later frames.
     pub(super) fn is_partly_recovered(&self) -> bool {
-        matches!(self.latch_reason(), Some(Latch::Damaged { .. }))
+        self.shared.state.borrow().health.is_damaged()
     }
 
     /// Returns the offsets and the size of each of the log's runs in the journal, in offset order.
@@ -232,11 +231,12 @@ impl<D: Disk> Log<D> {
         offset: Offset,
     ) -> Result<IntactFrames<D>, DiskError> {
         let mut frames = self.intact_frames(base).await?;
-        let nearest = {
-            let index = &self.shared.state.borrow().salvage_index;
-            let entry = index.range((base, base)..=(base, offset)).next_back();
-            entry.map(|(_, frame)| *frame)
-        };
+        let nearest = self
+            .shared
+            .state
+            .borrow()
+            .damage
+            .nearest_intact_frame(base, offset);
         if let Some((first, position)) = nearest {
             (frames.window_at, frames.position) = (position.block_floor(), position);
             if frames
@@ -245,7 +245,7 @@ impl<D: Disk> Log<D> {
                 .is_none_or(|it| it.base_offset != first)
             {
                 // The file has been replaced or further damaged.
-                self.shared.state.borrow_mut().salvage_index.clear();
+                self.shared.state.borrow_mut().damage.forget_intact_frames();
                 frames = self.intact_frames(base).await?;
             }
         }
@@ -261,8 +261,8 @@ impl<D: Disk> Log<D> {
                 } else {
                     header.base_offset
                 };
-                let index = &mut self.shared.state.borrow_mut().salvage_index;
-                index.insert((base, from), (header.base_offset, indexed_at));
+                let damage = &mut self.shared.state.borrow_mut().damage;
+                damage.add_intact_frame(base, from, (header.base_offset, indexed_at));
             }
             if header.next_offset() > offset {
                 break;

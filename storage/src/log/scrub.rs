@@ -20,7 +20,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<Option<(Offset, usize)>, ReadError> {
         let from = from.max(self.local_start());
         // The index and the file are released when the log is idle again.
-        self.shared.state.borrow_mut().was_read = true;
+        self.shared.state.borrow_mut().activity.on_read();
         self.ensure_index(from).await?;
         let Some(first) = self.block_range(from) else {
             return Ok((from < self.local_start()).then_some((from, 0)));
@@ -45,7 +45,8 @@ impl<D: Disk> Log<D> {
             .flatten()
             .filter_map(|it| segment_base(&it.name));
         let is_missing = bases.find(|base| *base >= key.base) > Some(key.base);
-        let is_stable = self.shared.state.borrow().truncating.is_none() && !self.is_latched();
+        let is_stable =
+            self.shared.state.borrow().health.truncation().is_none() && !self.is_latched();
         if is_missing && is_stable && self.is_current(key) && self.mark_suspect(key.base) {
             let path = self.path(key.base);
             tracing::error!(log = %self.name(), path = %path.display(), "a segment is missing");

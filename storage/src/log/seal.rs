@@ -100,12 +100,7 @@ impl<D: Disk> Log<D> {
         while let Some(closed) = self.first_closed_before(base) {
             self.seal(closed).await?;
         }
-        let has_file = self
-            .shared
-            .state
-            .borrow()
-            .segment(base)
-            .is_some_and(|s| s.has_file);
+        let has_file = self.shared.state.borrow().segments.has_file(base);
         if !has_file {
             self.create_file(base).await?;
         }
@@ -130,7 +125,8 @@ impl<D: Disk> Log<D> {
         let end = {
             let state = self.shared.state.borrow();
             let segment = state
-                .segment(base)
+                .segments
+                .at(base)
                 .expect("an unsealed segment is never removed");
             let Stage::Closed(end_state) = &segment.stage else {
                 panic!("a segment is closed before it is sealed");
@@ -149,14 +145,19 @@ impl<D: Disk> Log<D> {
         self.shared.storage.files.close(self.key(base));
         let mut state = self.shared.state.borrow_mut();
         let segment = state
-            .segment_mut(base)
+            .segments
+            .at_mut(base)
             .expect("an unsealed segment is never removed");
         segment.stage = end.stage();
         let next = segment.end;
         state.appender.mark_sealed_before(next);
         drop(state);
         let exceeds_retention = self.expired().segments > 0;
-        self.shared.state.borrow_mut().exceeds_retention_size = exceeds_retention;
+        self.shared
+            .state
+            .borrow_mut()
+            .cleanup
+            .set_exceeds_retention(exceeds_retention);
         Ok(())
     }
 
@@ -176,7 +177,7 @@ impl<D: Disk> Log<D> {
         storage.disk.sync_dir(&self.shared.dir).await?;
         let mut state = self.shared.state.borrow_mut();
         state.space = Space::of_file(len);
-        if let Some(segment) = state.segment_mut(base) {
+        if let Some(segment) = state.segments.at_mut(base) {
             segment.has_file = true;
         }
         Ok(())

@@ -93,7 +93,7 @@ impl<D: Disk> Log<D> {
         }
         disk.rename(&temp_path, &dir.join(backup.name())).await?;
         disk.sync_dir(dir).await?;
-        self.shared.state.borrow_mut().backups.push(backup);
+        self.shared.state.borrow_mut().set_aside.add_backup(backup);
         Ok(Some(backup))
     }
 
@@ -128,7 +128,10 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn segment_start(&self, offset: Offset) -> Offset {
         let state = self.shared.state.borrow();
-        state.segment_of(offset).map_or(offset, |it| it.base)
+        state
+            .segments
+            .containing(offset)
+            .map_or(offset, |it| it.base)
     }
 
     /// Describes the local records from `from` on, unless there are none or they are set aside.
@@ -210,25 +213,23 @@ impl<D: Disk> Log<D> {
     /// Returns the log's files of truncated records.
     #[must_use]
     pub fn backups(&self) -> Vec<TruncationBackup> {
-        self.shared.state.borrow().backups.clone()
+        self.shared.state.borrow().set_aside.backups().to_vec()
     }
 
     /// Returns the files that recovery has set aside.
     #[must_use]
     pub fn kept_files(&self) -> Vec<KeptFile> {
-        self.shared.state.borrow().kept.clone()
+        self.shared.state.borrow().set_aside.kept().to_vec()
     }
 
     /// Sets aside the tail that recovery had to leave in place. The caller must hold the device gate.
     pub(super) async fn set_aside_invalid_tail(&self) -> Result<(), DiskError> {
-        let Some(tail) = self.shared.state.borrow().invalid_tail.clone() else {
+        let Some(tail) = self.shared.state.borrow().set_aside.invalid_tail().cloned() else {
             return Ok(());
         };
         let kept = self.shared.storage.set_aside_tail(&self.shared.dir, &tail);
         let kept = Box::pin(kept).await?;
-        let mut state = self.shared.state.borrow_mut();
-        state.invalid_tail = None;
-        state.kept.push(kept);
+        self.shared.state.borrow_mut().set_aside.on_tail_kept(kept);
         Ok(())
     }
 
@@ -279,7 +280,7 @@ impl<D: Disk> Log<D> {
                 runs => runs.unwrap_or_default(),
             };
             let next_block = || self.offset_after(&self.block_range(next)?);
-            let next_segment = || Some(self.shared.state.borrow().segment_of(next)?.end);
+            let next_segment = || Some(self.shared.state.borrow().segments.containing(next)?.end);
             let end = runs
                 .last()
                 .map(|run| run.next)
@@ -303,7 +304,8 @@ impl<D: Disk> Log<D> {
             .shared
             .state
             .borrow()
-            .segment_of(offsets.start)
+            .segments
+            .containing(offsets.start)
             .map(|it| it.end);
         let end = segment_end
             .map_or(offsets.end, |it| it.min(offsets.end))

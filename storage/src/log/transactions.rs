@@ -19,7 +19,7 @@ use crate::footer::Footer;
 use crate::producers::{self, Guard, Producers, Verification};
 use crate::scan::{FrameSummary, Item};
 use crate::segment::{Segment, Stage};
-use crate::{AppendError, Appended, Latch, MarkerError, ReadError, SequenceError};
+use crate::{AppendError, Appended, MarkerError, ReadError, SequenceError};
 use bytes::Bytes;
 use millrace_model::{
     Frame, MARKER_FRAME_LEN, Offset, ProducerEpoch, ProducerId, ProducerStamp, Timestamp,
@@ -165,7 +165,7 @@ impl<D: Disk> Log<D> {
                 state.check_local(range.start.max(state.log_start))?;
             }
             loaded?;
-            let Some(segment) = state.segment_of(at) else {
+            let Some(segment) = state.segments.containing(at) else {
                 break;
             };
             let index = segment.index.as_ref();
@@ -226,7 +226,10 @@ impl<D: Disk> Log<D> {
 
     fn segment_before(&self, base: Offset) -> Option<Segment> {
         let state = self.shared.state.borrow();
-        state.segment_of(Offset(base.0.checked_sub(1)?)).cloned()
+        state
+            .segments
+            .containing(Offset(base.0.checked_sub(1)?))
+            .cloned()
     }
 
     fn deleted_producers(&self, end: Offset) -> Producers {
@@ -302,9 +305,7 @@ impl<D: Disk> State<D> {
         self.appender.stage(bytes.len()).copy_from_slice(&bytes);
         self.accept_staged(&frame);
         self.producers.release_guards(marker, version);
-        if self.latch == Some(Latch::Full) {
-            self.latch = None;
-        }
+        self.health.clear_full();
         Ok(Appended {
             base_offset: frame.base,
             next_offset: frame.next,

@@ -7,7 +7,6 @@
 use super::Log;
 use super::recover::{RepairPlan, recover};
 use super::state::State;
-use super::tiers::Tiering;
 use crate::IoClass;
 use crate::disk::{Disk, DiskError};
 use crate::producers::ProducerSnapshot;
@@ -43,7 +42,7 @@ impl<D: Disk> Log<D> {
         self.drain().await;
         self.check_drained(before.as_ref())?;
         if to < self.accepted_end() {
-            self.shared.state.borrow_mut().truncating = Some(to);
+            self.shared.state.borrow_mut().health.begin_truncation(to);
         }
         self.truncate_written().await.inspect_err(|_| {
             if self.check_writable().is_ok() {
@@ -98,7 +97,11 @@ impl<D: Disk> Log<D> {
             });
         }
         // Pending frames are discarded too, so they need not be written.
-        self.shared.state.borrow_mut().truncating = Some(Offset::ZERO);
+        self.shared
+            .state
+            .borrow_mut()
+            .health
+            .begin_truncation(Offset::ZERO);
         let _prealloc_guard = self.shared.prealloc_gate.enter().await;
         let start_file = StartFile {
             truncate_to: Some(Offset::ZERO),
@@ -110,14 +113,7 @@ impl<D: Disk> Log<D> {
                 self.end_truncation();
             }
         })?;
-        {
-            // The local start stays until recovery replaces it together with the segments.
-            let tiering = &mut self.shared.state.borrow_mut().tiering;
-            *tiering = Tiering {
-                stored: tiering.stored,
-                ..Tiering::default()
-            };
-        }
+        self.shared.state.borrow_mut().tiering.restart();
         self.execute_truncation()
             .await
             .inspect_err(|error| self.fail(&error.to_string()))?;
@@ -134,7 +130,7 @@ impl<D: Disk> Log<D> {
                 .await
                 .inspect_err(|error| self.on_error(error))?;
         }
-        let truncating = self.shared.state.borrow().truncating;
+        let truncating = self.shared.state.borrow().health.truncation();
         if let Some(to) = truncating {
             let _prealloc_guard = self.shared.prealloc_gate.enter().await;
             let start_file = {
@@ -252,7 +248,8 @@ impl<D: Disk> Log<D> {
             let mut state = shared.state.borrow_mut();
             state.replace(recovered);
             // Reject appends until the journal has been replayed.
-            state.truncating = Some(state.appender.accepted().offset);
+            let end = state.appender.accepted().offset;
+            state.health.begin_truncation(end);
         }
         let replayed = self.replay(is_repairing).await;
         self.end_truncation();
@@ -261,7 +258,7 @@ impl<D: Disk> Log<D> {
 
     /// Resumes appends and reads.
     pub(super) fn end_truncation(&self) {
-        self.shared.state.borrow_mut().truncating = None;
+        self.shared.state.borrow_mut().health.end_truncation();
         self.shared.watch.notify();
     }
 }

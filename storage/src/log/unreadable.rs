@@ -106,17 +106,15 @@ impl<D: Disk> Log<D> {
             let Ok(file) = storage.disk.open(&self.path(base), OpenMode::Read).await else {
                 continue;
             };
-            let mut at = self
-                .shared
-                .state
-                .borrow_mut()
-                .readable_to
-                .remove(&base)
-                .unwrap_or(0);
+            let mut at = self.shared.state.borrow_mut().damage.resume_check(base);
             loop {
                 let read = storage.read_partial(&file, at, READ_LEN).await?;
                 if let Some(error) = read.error {
-                    self.shared.state.borrow_mut().readable_to.insert(base, at);
+                    self.shared
+                        .state
+                        .borrow_mut()
+                        .damage
+                        .suspend_check(base, at);
                     return Err(error);
                 }
                 if read.page.as_ref().len() < READ_LEN {

@@ -21,16 +21,17 @@ impl<D: Disk> Log<D> {
     /// waits for, such as a follower far behind its leader. Each device flush then covers
     /// everything that arrived during the previous one.
     pub fn set_bulk_writes(&self, in_bulk: bool) {
-        self.shared.state.borrow_mut().writes_in_bulk = in_bulk;
+        self.shared.state.borrow_mut().write_mode.set_bulk(in_bulk);
     }
 
     /// Sets whether the writes wait for the I/O scheduler, which suits only a replica that no
     /// producer depends on.
     pub fn set_catching_up(&self, is_catching_up: bool) {
-        self.shared.state.borrow_mut().write_class = match is_catching_up {
-            true => IoClass::CatchUp,
-            false => IoClass::Urgent,
-        };
+        self.shared
+            .state
+            .borrow_mut()
+            .write_mode
+            .set_catching_up(is_catching_up);
     }
 
     /// Reports to the device's scheduler how long a producer or a leader has waited for this log to
@@ -97,7 +98,7 @@ impl<D: Disk> Log<D> {
     pub(super) async fn drain_up_to(&self, max: usize, last_block: LastBlock) {
         for _ in 0..max {
             let scheduler = &self.shared.storage.scheduler;
-            let is_catching_up = self.shared.state.borrow().write_class == IoClass::CatchUp;
+            let is_catching_up = self.shared.state.borrow().write_mode.is_catching_up();
             let _permit = match is_catching_up && self.pending_bytes() > 0 {
                 true => {
                     let len = self
@@ -137,7 +138,7 @@ impl<D: Disk> Log<D> {
     fn submit(&self) -> Option<Write<D>> {
         let (write, caching) = {
             let mut state = self.shared.state.borrow_mut();
-            if state.latch.is_some() {
+            if state.health.is_latched() {
                 return None;
             }
             let header_state = state.header_state();
@@ -170,7 +171,7 @@ impl<D: Disk> Log<D> {
     }
 
     async fn execute(&self, write: &Write<D>, last_block: LastBlock) -> Result<(), DiskError> {
-        if self.shared.state.borrow().needs_repair {
+        if self.shared.state.borrow().health.needs_repair() {
             self.repair_tail().await?;
         }
         self.roll_to(write.segment).await?;
@@ -201,9 +202,9 @@ impl<D: Disk> Log<D> {
             .await?;
         let was_full = {
             let mut state = self.shared.state.borrow_mut();
-            state.deferred = deferred;
+            state.unsynced.set_deferred(deferred);
             state.complete_write(access == AccessMode::WriteEach);
-            std::mem::take(&mut state.is_full_reported)
+            state.health.report_full(false)
         };
         if was_full {
             tracing::debug!(log = %self.name(), "space has returned, appends are accepted again");
@@ -221,8 +222,8 @@ impl<D: Disk> Log<D> {
     pub(super) fn begin_reserved_write(&self, end: Offset) {
         let streams = {
             let mut state = self.shared.state.borrow_mut();
-            state.reserved_end = state.reserved_end.max(end);
-            state.streams_writes
+            state.reserve_to(end);
+            state.write_mode.is_streaming()
         };
         if streams {
             self.shared.watch.notify();
@@ -252,9 +253,10 @@ impl<D: Disk> Log<D> {
             let state = self.shared.state.borrow();
             let is_due = match state.settings.write_caching {
                 true => state.is_flush_threshold_reached(),
-                false => state.unsynced_bytes >= BULK_BYTES || !state.appender.has_pending(),
+                false => state.unsynced.bytes() >= BULK_BYTES || !state.appender.has_pending(),
             };
-            state.has_unsynced_writes() && (is_due || state.appender.in_log() < state.flush_end)
+            state.has_unsynced_writes()
+                && (is_due || state.appender.in_log() < state.unsynced.flush_end())
         };
         if is_due {
             self.sync_written().await?;
@@ -272,12 +274,12 @@ impl<D: Disk> Log<D> {
     pub(super) async fn sync_file(&self) -> Result<(), DiskError> {
         let end = self.written_end();
         let written = self.shared.state.borrow().appender.written().clone();
-        let has_file = {
-            let state = self.shared.state.borrow();
-            state
-                .segment(written.segment)
-                .is_some_and(|segment| segment.has_file)
-        };
+        let has_file = self
+            .shared
+            .state
+            .borrow()
+            .segments
+            .has_file(written.segment);
         if has_file {
             self.file(written.segment, AccessMode::WriteOnSync)
                 .await?
@@ -307,7 +309,7 @@ impl<D: Disk> Log<D> {
     pub async fn flush_to(&self, end: Offset) -> Result<(), crate::ChangeError> {
         if self.shared.device_gate.is_locked() {
             let mut state = self.shared.state.borrow_mut();
-            state.flush_end = state.flush_end.max(end);
+            state.unsynced.request_flush(end);
         }
         let Some(_guard) = self.enter_unless(|| self.in_log_end() >= end).await else {
             return Ok(());
@@ -360,7 +362,7 @@ impl<D: Disk> Log<D> {
     /// Returns the access mode for the active segment.
     pub(super) fn write_access(&self) -> AccessMode {
         let state = self.shared.state.borrow();
-        match state.settings.write_caching || state.writes_in_bulk {
+        match state.settings.write_caching || state.write_mode.is_bulk() {
             true => AccessMode::WriteOnSync,
             false => AccessMode::WriteEach,
         }
@@ -373,7 +375,7 @@ impl<D: Disk> Log<D> {
         if error.is_full() && !is_streamed {
             let mut state = self.shared.state.borrow_mut();
             // Log once each time the disk fills up, because probes fail many times per second.
-            if !std::mem::replace(&mut state.is_full_reported, true) {
+            if !state.health.report_full(true) {
                 tracing::debug!(%log, %error, "the disk is full, appends are refused for now");
             }
             state.on_full();
@@ -391,9 +393,7 @@ impl<D: Disk> Log<D> {
         let (position, tail, has_file) = {
             let state = self.shared.state.borrow();
             let position = state.appender.written().clone();
-            let has_file = state
-                .segment(position.segment)
-                .is_some_and(|segment| segment.has_file);
+            let has_file = state.segments.has_file(position.segment);
             (position, state.appender.written_tail().to_vec(), has_file)
         };
         // Wait for any space preparation, because the truncation discards it.
@@ -406,7 +406,7 @@ impl<D: Disk> Log<D> {
                 .await?;
         }
         let mut state = self.shared.state.borrow_mut();
-        state.needs_repair = false;
+        state.health.on_tail_repaired();
         state.space = crate::space::Space::of_file(position.position.block_ceil().0);
         Ok(())
     }

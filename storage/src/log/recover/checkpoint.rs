@@ -33,8 +33,7 @@ impl<D: Disk> Log<D> {
         );
         let (base, len, end) = {
             let mut state = self.shared.state.borrow_mut();
-            let is_healthy =
-                state.latch.is_none() && state.suspects.is_empty() && !state.needs_repair;
+            let is_healthy = state.health.is_intact() && state.damage.suspects().is_empty();
             let is_complete = |it: &&Segment| {
                 matches!(it.stage, Stage::Open) && it.has_file && it.end == state.appender.in_log()
             };
@@ -42,7 +41,7 @@ impl<D: Disk> Log<D> {
             let Some(mut last) = last.filter(|_| is_healthy) else {
                 return Ok(());
             };
-            state.truncating = Some(last.end);
+            state.health.begin_truncation(last.end);
             // An active segment is never compacted, so the trailer's field is free.
             last.compacted_to = last.complete_from;
             let len = last.data_end.plus(FRAME_HEADER_LEN).block_ceil().0;

@@ -137,7 +137,7 @@ impl<D: Disk> LogCopy<D> {
 
     pub(super) fn progress(&self) -> MoveProgress {
         let mut progress = MoveProgress::default();
-        for segment in &self.log.shared.state.borrow().segments {
+        for segment in self.log.shared.state.borrow().segments.iter() {
             let len = self.length(segment, Position::block_floor);
             let copied = self.copied.get(&self.log.key_of(segment));
             let copied = copied.map_or(0, |copied| len.min(*copied));
@@ -201,7 +201,8 @@ impl<D: Disk> LogCopy<D> {
             Ok(None) => return Ok(None),
             Err(error) => Err(error),
         };
-        if !self.log.is_current(key) || self.log.shared.state.borrow().truncating.is_some() {
+        if !self.log.is_current(key) || self.log.shared.state.borrow().health.truncation().is_some()
+        {
             return Ok(None);
         }
         match read? {
@@ -233,7 +234,7 @@ impl<D: Disk> LogCopy<D> {
                 ..
             } => footer_at.plus(footer_len as usize + BLOCK_LEN).0,
             _ if segment.base < written.segment => end(segment.data_end).0,
-            _ if segment.base == written.segment => match state.deferred {
+            _ if segment.base == written.segment => match state.unsynced.deferred() {
                 Some(_) => written.position.block_floor().0,
                 None => end(written.position).0,
             },

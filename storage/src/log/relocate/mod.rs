@@ -17,7 +17,6 @@ pub use copy::MoveProgress;
 use copy::{LogCopy, Phase};
 use millrace_model::LogId;
 use pause::Pause;
-pub(super) use pause::PauseState;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 

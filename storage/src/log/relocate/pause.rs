@@ -6,16 +6,6 @@ use crate::log::last_block::LastBlock;
 use crate::watch::{GateGuard, either};
 use crate::{ChangeError, Latch};
 
-/// The state of a log's writes. The journal is used only while they are running.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PauseState {
-    Running,
-    /// The writer stops once the log's files have everything that was given to the journal.
-    Pausing,
-    /// The writer has stopped between two writes, and still holds the device gate.
-    Parked,
-}
-
 /// Keeps the files unchanged until it is dropped.
 pub(super) struct Pause<D: Disk> {
     log: Log<D>,
@@ -30,13 +20,13 @@ impl<D: Disk> Pause<D> {
             log: log.clone(),
             guards,
         };
-        shared.state.borrow_mut().writes = PauseState::Pausing;
+        shared.state.borrow_mut().write_mode.begin_pause();
         if let Some(journal) = shared.storage.journal() {
             journal.dequeue(log);
         }
         // A busy writer never releases the gate.
         let parked = async {
-            while shared.state.borrow().writes != PauseState::Parked {
+            while !shared.state.borrow().write_mode.is_parked() {
                 log.changed().await;
             }
         };
@@ -58,7 +48,7 @@ impl<D: Disk> Pause<D> {
 impl<D: Disk> Drop for Pause<D> {
     fn drop(&mut self) {
         let shared = &self.log.shared;
-        shared.state.borrow_mut().writes = PauseState::Running;
+        shared.state.borrow_mut().write_mode.resume();
         self.guards.clear();
         if shared.state.borrow().has_unwritable_frames() && !shared.device_gate.is_locked() {
             self.log.roll_back();
@@ -70,15 +60,15 @@ impl<D: Disk> Drop for Pause<D> {
 impl<D: Disk> Log<D> {
     /// Whether the writer must call [`Log::park_writer`] before its next write.
     pub(in crate::log) fn must_park(&self) -> bool {
-        self.shared.state.borrow().writes != PauseState::Running && !self.depends_on_journal()
+        !self.shared.state.borrow().write_mode.is_running() && !self.depends_on_journal()
     }
 
     /// Waits until the pause ends. The caller holds the device gate.
     pub(in crate::log) async fn park_writer(&self) {
         while self.must_park() {
-            self.shared.state.borrow_mut().writes = PauseState::Parked;
+            self.shared.state.borrow_mut().write_mode.park();
             self.shared.watch.notify();
-            while self.shared.state.borrow().writes == PauseState::Parked {
+            while self.shared.state.borrow().write_mode.is_parked() {
                 self.changed().await;
             }
         }

@@ -7,7 +7,7 @@ use crate::producers::{ProducerShare, Producers, Verdict};
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::scan::FrameSummary;
 use crate::segment::{Segment, SegmentEndState, Stage, is_in_future};
-use crate::{AppendError, Appended, Latch};
+use crate::{AppendError, Appended};
 use millrace_model::{
     FRAME_HEADER_LEN, Frame, MAX_FRAME_LEN, ProduceLimits, ProducedFrame, Timestamp,
 };
@@ -37,22 +37,15 @@ impl<D: Disk> State<D> {
         }
         let accepted = self.accept(len, input, mode, limits);
         self.appender.unstage();
-        if self.latch == Some(Latch::Full) && accepted.as_ref().is_ok_and(|a| !a.duplicate) {
-            self.latch = None;
+        if accepted.as_ref().is_ok_and(|a| !a.duplicate) {
+            self.health.clear_full();
         }
         accepted
     }
 
     /// Checks whether the log can currently accept a frame of this length.
     pub(in crate::log) fn admit(&self, len: usize) -> Result<(), AppendError> {
-        match &self.latch {
-            Some(Latch::Full) if self.clock >= self.probe_at => {}
-            Some(latch) => return Err(latch.clone().into()),
-            None => {}
-        }
-        if self.truncating.is_some() {
-            return Err(AppendError::Truncating);
-        }
+        self.health.admit(self.clock)?;
         if !(FRAME_HEADER_LEN..=MAX_FRAME_LEN).contains(&len) {
             return Err(AppendError::Length(len));
         }
@@ -66,7 +59,7 @@ impl<D: Disk> State<D> {
     /// allowed.
     pub(crate) fn has_room(&self, len: usize) -> bool {
         let pending = self.appender.pending_bytes();
-        pending == 0 || (pending + len <= self.pending_limit && self.drain_requests == 0)
+        pending == 0 || (pending + len <= self.pending_limit && !self.write_mode.is_draining())
     }
 
     /// Validates a frame without accepting it. Returns `Some` if it is a duplicate.
@@ -119,14 +112,9 @@ impl<D: Disk> State<D> {
     /// Closes the active segment, so that the next frame starts a new one.
     pub(crate) fn close_segment(&mut self) {
         self.appender.begin_segment();
-        let Some(last) = self
-            .segments
-            .back_mut()
-            .filter(|s| matches!(s.stage, Stage::Open))
-        else {
-            return;
-        };
-        last.close(SegmentEndState::new(&self.epochs, &self.producers));
+        if let Some(last) = self.segments.open_mut() {
+            last.close(SegmentEndState::new(&self.epochs, &self.producers));
+        }
     }
 
     /// Copies the frame into the append buffer, validates it there, and assigns its offset.
@@ -173,9 +161,7 @@ impl<D: Disk> State<D> {
             accepted?;
             frames.advance(len);
         }
-        if self.latch == Some(Latch::Full) {
-            self.latch = None;
-        }
+        self.health.clear_full();
         Ok(())
     }
 
@@ -200,7 +186,7 @@ impl<D: Disk> State<D> {
         if self.settings.cleanup_policy.compacts()
             && frame.base.plus(frame.records.into()) < frame.next
         {
-            self.tiering.copied_compacted_end = frame.next;
+            self.tiering.on_compacted_copy(frame.next);
         }
         self.accept_staged(frame);
         // A copy meets years of producers within seconds, and a segment's footer has them all.
@@ -236,22 +222,10 @@ impl<D: Disk> State<D> {
     pub(in crate::log) fn accept_staged(&mut self, frame: &FrameSummary) {
         let segment_base = self.appender.accepted().segment;
         let placement = self.appender.commit(frame.len, frame.next);
-        self.record_boundary(frame, placement);
-        if self
-            .segments
-            .back()
-            .is_none_or(|last| last.base != segment_base)
-        {
-            self.segments
-                .push_back(Segment::new(segment_base, self.clock));
-        }
-        let segment = self
-            .segments
-            .back_mut()
-            .expect("a missing entry was just pushed");
+        self.unsynced.on_accepted(frame, placement, self.clock);
+        let segment = self.segments.last_or_add(segment_base, self.clock);
         if let Some(at) = placement.write_at {
             segment.add_write(at);
-            self.buffered_since = self.clock;
         }
         segment.add_frame(placement.frame_at, frame);
         self.epochs.assign(frame.epoch, frame.base);
@@ -259,8 +233,7 @@ impl<D: Disk> State<D> {
             segment.add_aborted(aborted);
         }
         self.producer_share.set(self.producers.len());
-        self.in_use_since = Some(self.clock);
-        self.unsynced_since.get_or_insert(self.clock);
+        self.activity.on_use(self.clock);
         if self.has_small_cached_write() {
             self.appender.expose();
         }
