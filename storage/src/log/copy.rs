@@ -4,7 +4,7 @@
 //! A [`Gap`] never covers a frame that a request with the same anchor would return.
 
 use super::Log;
-use super::salvage::READ_LEN;
+use super::salvage::{READ_LEN, frames_or};
 use crate::disk::{Disk, DiskError};
 use crate::{ReadError, frames};
 use millrace_model::{Frame, FrameHeader, Gap, GapCause, LeaderEpoch, Offset};
@@ -119,34 +119,6 @@ impl<D: Disk> Log<D> {
         Ok(frames_or(copy, GapCause::Missing.until(offsets.end)))
     }
 
-    pub(super) async fn read_from_file(
-        &self,
-        offsets: Range<Offset>,
-    ) -> Result<CopyResult, DiskError> {
-        let (mut next, mut copy) = (offsets.start, Vec::new());
-        let mut gap = GapCause::Missing.until(offsets.end);
-        let files = self.segment_files().await?;
-        let Some(base) = files.into_iter().rfind(|it| *it <= next) else {
-            return Ok(Err(gap));
-        };
-        let mut frames = self.intact_frames_from(base, next).await?;
-        while next < offsets.end
-            && let Some(frame) = frames.next().await?
-            && (copy.is_empty() || copy.len() + frame.len() <= READ_LEN)
-        {
-            if frame.header().base_offset > next {
-                gap.end = frame.header().base_offset;
-                break;
-            }
-            copy.extend_from_slice(frame.bytes());
-            next = frame.next_offset();
-        }
-        if frames.error.is_some() {
-            gap.cause = GapCause::Unreadable;
-        }
-        Ok(frames_or(copy, gap))
-    }
-
     /// Reads the frames for a gap in the segment files.
     async fn read_from_journal(
         &self,
@@ -182,13 +154,5 @@ impl<D: Disk> Log<D> {
             .take_while(|it| it.header().leader_epoch == epoch)
             .last()?;
         Some(last.next_offset())
-    }
-}
-
-fn frames_or(frames: Vec<u8>, gap: Gap) -> CopyResult {
-    if frames.is_empty() {
-        Err(gap)
-    } else {
-        Ok(frames)
     }
 }

@@ -9,8 +9,7 @@
 use super::Log;
 use super::rebuild::{MissingFramePolicy, ReplicaSource};
 use super::recover::RepairPlan;
-use crate::disk::Disk;
-use crate::layout::segment_base;
+use crate::disk::{Disk, DiskError};
 use crate::lost_file::LostRange;
 use crate::producers::ProducerSnapshot;
 use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
@@ -19,27 +18,41 @@ use millrace_model::Offset;
 use std::collections::BTreeMap;
 
 impl<D: Disk> Log<D> {
-    /// Whether recovery or a reader has found damage that has not been repaired yet.
-    #[must_use]
-    pub fn has_damage(&self) -> bool {
-        let state = self.shared.state.borrow();
-        !state.damage.suspects().is_empty() || state.health.is_damaged()
-    }
-
-    /// Returns the skipped ranges that extend above the log start offset, in offset order.
-    #[must_use]
-    pub fn lost(&self) -> Vec<LostRange> {
-        let state = self.shared.state.borrow();
-        let lost = state.lost.iter();
-        lost.filter(|lost| lost.to > state.log_start).collect()
-    }
-
-    /// Returns the skipped range that contains `offset`.
-    #[must_use]
-    pub fn lost_range_at(&self, offset: Offset) -> Option<LostRange> {
-        let state = self.shared.state.borrow();
-        let mut lost = state.lost.iter();
-        lost.find(|lost| (lost.from..lost.to).contains(&offset))
+    /// Replaces the known damage with frames from `source`. Returns the number of bytes copied, or
+    /// `None` if no segment could be completed. Recovery can find further damage afterwards.
+    ///
+    /// # Errors
+    /// Same as [`Log::skip_damage`].
+    pub async fn rebuild(&self, source: &dyn ReplicaSource) -> Result<Option<u64>, ChangeError> {
+        let draining = DrainRequest::new(self);
+        // A latched log is reported below.
+        let _ = self.confirm_last_write().await;
+        if self.preserve_gap().await? {
+            self.shared.state.borrow_mut().health.on_gap_preserved();
+        }
+        let _guards = (
+            self.without_compaction().await,
+            self.shared.device_gate.enter().await,
+            self.shared.changes_gate.enter().await,
+        );
+        self.begin_repair(|end| end).await?;
+        drop(draining);
+        let _prealloc_guard = self.shared.prealloc_gate.enter().await;
+        let mut copied = BTreeMap::new();
+        let rebuilt = self
+            .rebuild_segments(source, MissingFramePolicy::Abort, &mut copied)
+            .await;
+        let before = self.latch_reason();
+        self.load_rebuilt(&copied).await?;
+        if copied.is_empty() {
+            return Ok(rebuilt.map(|()| None)?);
+        }
+        let offset = |latch| match latch {
+            Some(Latch::Damaged { offset, .. }) => Some(offset),
+            _ => None,
+        };
+        let is_stuck = offset(self.latch_reason()).is_some_and(|it| Some(it) <= offset(before));
+        Ok((!is_stuck).then(|| copied.values().sum()))
     }
 
     /// Skips the damaged data, so that the log is contiguous again and accepts appends. `suspects`
@@ -128,12 +141,6 @@ impl<D: Disk> Log<D> {
         Ok(lost)
     }
 
-    /// Returns the base offset of the first segment with known damage.
-    #[must_use]
-    pub fn first_damaged_segment(&self) -> Option<Offset> {
-        self.damaged_bases().into_iter().min()
-    }
-
     /// Removes the first damaged segment and all later ones, so that the log can replicate them
     /// from another replica.
     ///
@@ -189,33 +196,6 @@ impl<D: Disk> Log<D> {
         self.end_repair(result)
     }
 
-    /// Marks a segment as damaged. Returns whether it was not marked before.
-    pub(super) fn mark_suspect(&self, base: Offset) -> bool {
-        let mut state = self.shared.state.borrow_mut();
-        let is_new = state.segments.at(base).is_some() && state.damage.add_suspect(base);
-        if is_new {
-            drop(state);
-            self.shared.watch.notify();
-        }
-        is_new
-    }
-
-    /// Returns the base offsets of the segments with known damage.
-    pub(super) fn damaged_bases(&self) -> Vec<Offset> {
-        let state = self.shared.state.borrow();
-        let latched = match state.health.latch() {
-            Some(Latch::Damaged { file, .. }) => segment_base(file),
-            _ => None,
-        };
-        state
-            .damage
-            .suspects()
-            .iter()
-            .copied()
-            .chain(latched)
-            .collect()
-    }
-
     /// Writes the pending frames, then rejects appends, and reads at or above the offset that
     /// `until` computes from the log end.
     pub(super) async fn begin_repair(
@@ -252,6 +232,25 @@ impl<D: Disk> Log<D> {
         // Damage that could not be repaired keeps the log latched.
         self.latch_reason()
             .map_or(Ok(()), |latch| Err(latch.into()))
+    }
+
+    /// Ends a repair after which damage may remain, and loads the segments in `copied`.
+    async fn load_rebuilt(&self, copied: &BTreeMap<Offset, u64>) -> Result<(), DiskError> {
+        if copied.is_empty() {
+            self.end_truncation();
+            return Ok(());
+        }
+        let suspects = self.shared.state.borrow().damage.suspects().to_vec();
+        if let Err(error) = self.rerun_recovery(None).await {
+            // The indexes in memory no longer describe the files.
+            self.fail(&error.to_string());
+            self.end_truncation();
+            return Err(error);
+        }
+        for base in suspects.into_iter().filter(|it| !copied.contains_key(it)) {
+            self.mark_suspect(base);
+        }
+        Ok(())
     }
 }
 

@@ -102,11 +102,6 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Returns the log's generation, or 0 if it has not used the journal.
-    pub(super) fn generation(&self) -> u32 {
-        self.shared.state.borrow().journal.generation()
-    }
-
     /// Returns the generation that starts with a truncation. It becomes durable with the intent,
     /// and invalidates the log's runs in any journal.
     pub(super) fn next_generation(&self) -> u32 {
@@ -159,13 +154,5 @@ impl<D: Disk> Log<D> {
             .await?;
         self.enter_generation(generation);
         Ok(())
-    }
-
-    /// Makes the log's further runs belong to `generation`.
-    pub(super) fn enter_generation(&self, generation: u32) {
-        let mut state = self.shared.state.borrow_mut();
-        let (journal, in_log) = (self.shared.storage.journal(), state.appender.in_log());
-        let progress = journal.map(|it| it.mark_opened(self.shared.id, generation, in_log));
-        state.journal.enter(generation, progress);
     }
 }

@@ -1,4 +1,4 @@
-//! A log's use of the shard's journal: handing frames to it, and replaying them after a crash.
+//! A log's use of the shard's journal: handing frames to it.
 //!
 //! The frames stay in the append buffer until they are written to the log itself, just as without a
 //! journal.
@@ -10,17 +10,12 @@
 
 use super::Log;
 use super::generation::INITIAL_GENERATION;
-use super::recover::write_lost_file;
 use super::state::State;
-use crate::disk::{Disk, DiskError};
-use crate::filler;
+use crate::disk::Disk;
 use crate::frames::{self, Run};
 use crate::journal::{JournalRun, LogProgress};
-use crate::layout::segment_name;
-use crate::lost_file::LostRange;
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::tail::TailPage;
-use crate::{ChangeError, Latch};
 use bytes::Bytes;
 use millrace_model::{FRAME_HEADER_LEN, Frame, Offset};
 use std::ops::Range;
@@ -148,166 +143,8 @@ impl<D: Disk> Log<D> {
         self.shared.watch.notify();
     }
 
-    /// Replays the journal's records that are not in the log's own files. If records are missing
-    /// before them, the log is latched or, with `should_skip_gaps`, records them as lost and continues.
-    /// Nothing else is written.
-    ///
-    /// # Errors
-    /// [`DiskError`] if the journal cannot be read.
-    pub(super) async fn replay(&self, should_skip_gaps: bool) -> Result<(), DiskError> {
-        let Some(journal) = self.shared.storage.journal() else {
-            return Ok(());
-        };
-        let (id, generation) = (self.shared.id, self.generation());
-        let _read_guard = journal.lock_for_read(id).await;
-        let has_lost_generation = self.shared.state.borrow().journal.has_lost_generation();
-        if has_lost_generation && !self.is_latched() && journal.has_needed_runs(id) {
-            // Without the generation, it is unknown whether the runs continue the log. Leave them
-            // in the journal.
-            let end = self.accepted_end();
-            self.latch_missing_records(
-                end,
-                "log-start is damaged, so the log's journal records cannot be identified",
-            );
-            return Ok(());
-        }
-        for located_run in journal.runs_of(id, generation) {
-            let (run, end) = (located_run.run, self.accepted_end());
-            if self.is_latched() {
-                break;
-            }
-            if run.next <= end {
-                continue;
-            }
-            // A run proves durability only up to its first record.
-            if run.base > end {
-                if !should_skip_gaps {
-                    self.latch_missing_records(
-                        end,
-                        "records are missing before those in the journal",
-                    );
-                    self.shared.state.borrow_mut().health.on_gap();
-                    break;
-                }
-                self.skip_to(run.base).await?;
-            }
-            let end = self.accepted_end();
-            let (page, range) = journal.read(&located_run.frames).await?;
-            let replayed = {
-                let mut state = self.shared.state.borrow_mut();
-                state.replay(&run, &page.as_ref()[range.clone()])
-            };
-            let log_end = self.accepted_end();
-            let full_run = Run {
-                range,
-                base: run.base,
-                next: run.next,
-            };
-            let part = full_run.slice(page.as_ref(), end, log_end, usize::MAX, true);
-            if let Some(part) = part.filter(|_| log_end > end) {
-                self.add_to_tail_cache(&page, self.shared.storage.disk.memory_of(&page), part);
-            }
-            if let Err(error) = replayed {
-                self.latch_missing_records(log_end, &error.to_string());
-            }
-        }
-        let mut state = self.shared.state.borrow_mut();
-        let in_log = state.appender.in_log();
-        let progress = journal.mark_opened(id, generation, in_log);
-        if state.health.is_latched() {
-            progress.mark_stuck();
-        }
-        state.journal.on_replayed(progress);
-        Ok(())
-    }
-
-    /// Records the offsets from the log end up to `end` as lost, so that they are not used again.
-    /// The log must not be in use yet.
-    ///
-    /// # Errors
-    /// [`ChangeError`] if the log is read-only or the disk fails.
-    pub async fn skip_missing_end(&self, end: Offset) -> Result<(), ChangeError> {
-        self.check_writable()?;
-        self.skip_to(end).await?;
-        self.confirm_last_write().await
-    }
-
-    /// Like [`Log::replay`], for a log that is being opened and is not shared yet.
-    pub(super) async fn replay_at_open(&self) -> Result<(), DiskError> {
-        let Some(journal) = self.shared.storage.journal() else {
-            return Ok(());
-        };
-        let was_open = journal.was_opened(self.shared.id);
-        self.replay(false).await?;
-        if was_open && self.generation() != 0 && !self.is_latched() {
-            let _guard = self.shared.device_gate.enter().await;
-            self.begin_next_generation().await?;
-        }
-        Ok(())
-    }
-
-    /// Records the offsets from the log end up to `to` as lost, and covers them with empty frames.
-    pub(super) async fn skip_to(&self, to: Offset) -> Result<(), DiskError> {
-        let (seed, mut lost, position) = {
-            let state = self.shared.state.borrow();
-            let position = state.appender.accepted().clone();
-            (state.seed, Vec::from_iter(state.lost.iter()), position)
-        };
-        let from = position.offset;
-        let skipped_at = self.shared.state.borrow().clock;
-        // Drop any entry left by a skip that a crash interrupted.
-        lost.retain(|existing| existing.to <= from || to <= existing.from);
-        lost.push(LostRange {
-            from,
-            to,
-            segment: position.segment,
-            position: position.position,
-            bytes: 0,
-            skipped_at,
-        });
-        write_lost_file(&self.shared.storage, &self.shared.dir, seed, &lost).await?;
-        let filler = {
-            let mut state = self.shared.state.borrow_mut();
-            state.lost.reload(lost);
-            let epoch = state.epochs.latest().unwrap_or_default();
-            let filler = filler::covering_frames(from..to, epoch, skipped_at, seed);
-            for frame in frames::iter_frames(&filler) {
-                let accepted =
-                    state.accept_replica(frame.len(), |buffer| buffer.copy_from_slice(frame));
-                state.appender.unstage();
-                accepted.expect("the frame was just built for this position");
-            }
-            filler
-        };
-        let (base, next, range) = (from, to, 0..filler.len());
-        let page = self.shared.storage.page_of(&filler);
-        let memory = self.shared.storage.disk.memory_of(&page);
-        self.add_to_tail_cache(&page, memory, Run { range, base, next });
-        Ok(())
-    }
-
-    /// Makes all frames durable in the log's files. The caller must hold the device gate.
-    pub(super) async fn write_all(&self) -> Result<(), DiskError> {
-        self.drain().await;
-        if !self.is_latched() && self.shared.state.borrow().has_unsynced_writes() {
-            self.sync_written().await?;
-        }
-        let Some(latch) = self.latch_reason() else {
-            return Ok(());
-        };
-        let kind = match latch {
-            Latch::Full => std::io::ErrorKind::StorageFull,
-            _ => std::io::ErrorKind::Other,
-        };
-        Err(DiskError {
-            operation: "write to",
-            path: self.shared.dir.clone(),
-            source: std::io::Error::new(kind, latch.to_string()),
-        })
-    }
-
     /// Adds frames that are not in the log's files to the tail cache, unless it already has them.
-    fn add_to_tail_cache(&self, page: &D::Page, memory: usize, frames: Run) {
+    pub(super) fn add_to_tail_cache(&self, page: &D::Page, memory: usize, frames: Run) {
         let storage = &self.shared.storage;
         let end = self.shared.tail.borrow().end();
         if let Some(frames) = frames.frames_past(page.as_ref(), end) {
@@ -316,17 +153,17 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Latches the log because acknowledged records are missing at its end.
-    fn latch_missing_records(&self, offset: Offset, reason: &str) {
+    /// Returns the log's generation, or 0 if it has not used the journal.
+    pub(super) fn generation(&self) -> u32 {
+        self.shared.state.borrow().journal.generation()
+    }
+
+    /// Makes the log's further runs belong to `generation`.
+    pub(super) fn enter_generation(&self, generation: u32) {
         let mut state = self.shared.state.borrow_mut();
-        let position = state.appender.accepted().clone();
-        let file = segment_name(position.segment);
-        tracing::error!(log = %self.name(), %offset, reason, "the log is damaged at its end");
-        state.health.on_damage(Latch::Damaged {
-            offset,
-            file: file.into(),
-            position: position.position,
-        });
+        let (journal, in_log) = (self.shared.storage.journal(), state.appender.in_log());
+        let progress = journal.map(|it| it.mark_opened(self.shared.id, generation, in_log));
+        state.journal.enter(generation, progress);
     }
 }
 
@@ -349,7 +186,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Appends the frames of a durable journal run, starting at the log end.
-    fn replay(&mut self, run: &JournalRun, bytes: &[u8]) -> Result<(), ReplicaError> {
+    pub(super) fn replay(&mut self, run: &JournalRun, bytes: &[u8]) -> Result<(), ReplicaError> {
         let end = self.appender.accepted().offset;
         let checked = ReplicaRun::check(run.log, vec![Bytes::copy_from_slice(bytes)])?;
         let full_run = Run {

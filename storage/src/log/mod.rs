@@ -46,9 +46,11 @@
 //! changes the older segments or the log-start file holds `changes_gate`. The `compaction_gate` gate
 //! is acquired before both.
 
+mod append;
 mod backlog;
 mod cached;
 mod compact;
+mod condition;
 mod copy;
 mod cursors;
 mod damage;
@@ -60,9 +62,10 @@ mod journal;
 mod last_block;
 mod load;
 mod maintain;
-mod mirror;
 mod misplaced;
+mod open;
 mod prepare;
+mod producer_history;
 mod producer_input;
 mod read;
 mod read_ahead;
@@ -73,7 +76,9 @@ mod remote;
 mod removal;
 mod repair;
 mod replace;
+mod replay;
 mod replica;
+mod retention;
 mod salvage;
 mod scrub;
 mod seal;
@@ -88,24 +93,16 @@ mod walk;
 mod write;
 
 use crate::disk::Disk;
-use crate::journal::Journal;
-use crate::layout::{log_dir, segment_name};
 use crate::producers::ActiveProducer;
 use crate::retention::DeletionCause;
-use crate::storage::{RecoveryReport, ReplicaCount, Shared};
+use crate::storage::Shared;
 use crate::switchable::Switchable;
 use crate::tail::Tail;
-use crate::watch::{Gate, GateGuard, Watch};
-use crate::{AppendError, Latch, LogProblem, OpenError, SequenceError};
+use crate::watch::{Gate, Watch};
 pub use backlog::Backlog;
-use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
 pub use copy::{CopyRequest, CopyResult};
-use generation::INITIAL_GENERATION;
-use millrace_model::{
-    LeaderEpoch, LogId, Offset, ProduceLimits, ProducerStamp, Timestamp, TopicSettings,
-};
-use producer_input::{ProducerInput, TransactionMode};
+use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
 pub use rebuild::{ReplicaSource, Replicas};
 pub use relocate::{CopiedMove, LogMove, MoveProgress, PausedMove};
@@ -278,143 +275,6 @@ impl<D: Disk> Clone for Log<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// See [`crate::Storage::open_log`].
-    pub(crate) async fn open(
-        storage: &Rc<Shared<D>>,
-        id: LogId,
-        settings: Rc<TopicSettings>,
-        epoch: LeaderEpoch,
-        now: Timestamp,
-        replica_count: ReplicaCount,
-    ) -> Result<(Self, RecoveryReport), OpenError> {
-        let dir = log_dir(&storage.root, id);
-        let seed = id.checksum_seed();
-        Box::pin(storage.separate_from_predecessor(id)).await?;
-        let (recovered, report) =
-            recover::recover(storage, (id, &dir), now, settings.tiers(), None).await?;
-        let written = recovered.appender.written().offset;
-        let lacks_files = |journal: Rc<Journal<D>>| match recovered.generation {
-            0 => journal.last_generation(id).is_some(),
-            INITIAL_GENERATION => {
-                written == Offset::ZERO && journal.first_initial_offset(id) > Some(written)
-            }
-            _ => false,
-        };
-        if replica_count == ReplicaCount::Single && storage.journal().is_some_and(lacks_files) {
-            // The log has lost its log-start file or its segments, perhaps with its whole folder.
-            let elsewhere = Box::pin(storage.find_elsewhere(id)).await?;
-            if !elsewhere.is_empty() {
-                return Err(OpenError::Misplaced(elsewhere));
-            }
-        }
-        let declared_start = recovered.declared_start;
-        let state = State::new(seed, epoch, settings, storage, recovered, now);
-        let shared = LogShared {
-            id,
-            name: RefCell::new(id.to_string().into()),
-            dir: Switchable::new(dir),
-            number: Cell::new(storage.next_instance_number()),
-            is_prefetching_index: Cell::new(false),
-            background_loads: Cell::new(0),
-            cursors: RefCell::default(),
-            tail: storage.tails.tail(written),
-            storage: Switchable::new(Rc::clone(storage)),
-            state: RefCell::new(state),
-            watch: Rc::default(),
-            device_gate: Rc::default(),
-            prealloc_gate: Rc::default(),
-            changes_gate: Rc::default(),
-            compaction_gate: Rc::default(),
-            stop_requests: Cell::default(),
-            tombstones_from: Cell::new(Offset(u64::MAX)),
-            is_queued: Cell::default(),
-        };
-        let log = Self {
-            shared: Rc::new(shared),
-        };
-        if replica_count == ReplicaCount::Single {
-            log.adopt_generation(declared_start).await?;
-        }
-        log.replay_at_open().await?;
-        Ok((log, report))
-    }
-
-    /// Appends one complete frame (header, batch, padding) from a producer, given in any number of
-    /// chunks. Validates it, checks the producer state, and assigns the offset and epoch. A
-    /// rejected frame leaves the log unchanged. Transactional batches are rejected; use
-    /// [`Log::append_transactional`] for those.
-    ///
-    /// # Errors
-    /// [`AppendError`], whose code is returned to the producer.
-    pub fn append(&self, now: Timestamp, chunks: &[Bytes]) -> Result<Appended, AppendError> {
-        self.append_input(now, ProducerInput::Frame(chunks), TransactionMode::Plain)
-    }
-
-    /// Like [`Log::append`], for one record batch without a frame, as Kafka clients send it. The
-    /// frame is built around it in the append buffer, so the batch is copied once and read once for
-    /// its CRC.
-    ///
-    /// # Errors
-    /// [`AppendError`], whose code is returned to the producer.
-    pub fn append_batch(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
-        self.append_input(now, ProducerInput::Batch(batch), TransactionMode::Plain)
-    }
-
-    /// Like [`Log::append_batch`], without the topic's limits on size and timestamps. It is for
-    /// records that the broker has already accepted in another log.
-    ///
-    /// # Errors
-    /// [`AppendError`].
-    pub fn append_copy(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
-        self.run_append(|state| {
-            let limits = ProduceLimits {
-                max_message_bytes: usize::MAX,
-                timestamp_before_max_ms: i64::MAX,
-                timestamp_after_max_ms: i64::MAX,
-                ..state.produce_limits
-            };
-            state.append(
-                now,
-                ProducerInput::Batch(batch),
-                TransactionMode::Plain,
-                &limits,
-            )
-        })
-    }
-
-    fn append_input(
-        &self,
-        now: Timestamp,
-        input: ProducerInput<'_>,
-        mode: TransactionMode,
-    ) -> Result<Appended, AppendError> {
-        let appended = self.run_append(|state| {
-            let limits = state.produce_limits;
-            state.append(now, input, mode, &limits)
-        });
-        if let Err(AppendError::Sequence(SequenceError::TooManyProducers { .. })) = appended {
-            self.shared.storage.producers.warn(&self.name(), now);
-        }
-        appended
-    }
-
-    /// Runs an append, and wakes the waiters if it is acknowledged immediately.
-    fn run_append(
-        &self,
-        append: impl FnOnce(&mut State<D>) -> Result<Appended, AppendError>,
-    ) -> Result<Appended, AppendError> {
-        let (appended, acknowledged) = {
-            let mut state = self.shared.state.borrow_mut();
-            let before = state.ack_end();
-            let appended = append(&mut state)?;
-            (appended, state.ack_end() != before)
-        };
-        if acknowledged {
-            self.shared.watch.notify();
-        }
-        Ok(appended)
-    }
-
     /// Whether an idempotent batch with this stamp is known to be in sequence: it follows the
     /// producer's last batch or duplicates a remembered one. Returns `false` for an unknown
     /// producer.
@@ -483,14 +343,6 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().written_end()
     }
 
-    /// Whether a frame of this length is within the limit on pending bytes. If not,
-    /// [`Log::changed`] resolves when the caller should check again.
-    #[must_use]
-    pub fn has_room(&self, len: usize) -> bool {
-        let state = self.shared.state.borrow();
-        state.health.is_latched() || state.has_room(len)
-    }
-
     /// Resolves when [`Log::ack_end`], [`Log::written_end`], [`Log::readable_end`],
     /// [`Log::log_start`] or [`Log::latch_reason`] has changed since this call. May resolve without a
     /// change.
@@ -510,50 +362,6 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
         self.shared.state.borrow().appender.pending_bytes()
-    }
-
-    /// Returns the reason why the log rejects appends, if it does.
-    #[must_use]
-    pub fn latch_reason(&self) -> Option<Latch> {
-        self.shared.state.borrow().health.latch().cloned()
-    }
-
-    /// Whether the log is read-only, either permanently or until space is available.
-    #[must_use]
-    pub fn is_latched(&self) -> bool {
-        self.shared.state.borrow().health.is_latched()
-    }
-
-    /// Returns the log's problem for operators: why it [takes no appends](Log::latch_reason), or damage
-    /// found since it was opened. A full disk is reported until a write succeeds again.
-    #[must_use]
-    pub fn problem(&self) -> Option<LogProblem> {
-        let state = self.shared.state.borrow();
-        let full = state.health.is_full_reported().then_some(Latch::Full);
-        if let Some(latch) = state.health.latch().cloned().or(full) {
-            return Some(LogProblem::Latched(latch));
-        }
-        if let Some(base) = state.damage.suspects().first() {
-            return Some(LogProblem::Damaged(segment_name(*base).into()));
-        }
-        let lost = state.lost.first_reported(state.log_start);
-        lost.map(LogProblem::Lost)
-    }
-
-    /// Whether [`Log::problem`] would report a problem.
-    #[must_use]
-    pub fn has_problem(&self) -> bool {
-        let state = self.shared.state.borrow();
-        state.health.is_latched()
-            || state.health.is_full_reported()
-            || !state.damage.suspects().is_empty()
-            || state.lost.first_reported(state.log_start).is_some()
-    }
-
-    /// Whether the disk was full at the last write.
-    #[must_use]
-    pub fn is_out_of_space(&self) -> bool {
-        self.shared.state.borrow().health.is_full_reported()
     }
 
     /// Signals that space may be available again, so that the next append is attempted immediately.
@@ -659,28 +467,6 @@ impl<D: Disk> Log<D> {
         Rc::downgrade(&self.shared)
     }
 
-    /// Prepares the log for removal: latches it and waits until no task uses its files. A write in
-    /// flight completes.
-    pub(crate) async fn retire(&self) -> (GateGuard, GateGuard, GateGuard, GateGuard) {
-        self.latch_permanently("the log has been removed");
-        let guards = (
-            self.without_compaction().await,
-            self.shared.device_gate.enter().await,
-            self.shared.prealloc_gate.enter().await,
-            self.shared.changes_gate.enter().await,
-        );
-        self.roll_back();
-        self.shared
-            .storage
-            .cache
-            .evict_log(self.shared.number.get());
-        self.shared
-            .storage
-            .files
-            .close_log(self.shared.number.get());
-        guards
-    }
-
     /// Latches the log permanently. The caller must hold the device gate.
     fn fail(&self, reason: &str) {
         self.shared.state.borrow_mut().latch_permanently(reason);
@@ -707,6 +493,12 @@ impl<D: Disk> Log<D> {
     fn after_rollback(&self) {
         let end = self.shared.state.borrow().appender.submitted();
         self.shared.tail.borrow_mut().truncate(end);
+        self.shared.watch.notify();
+    }
+
+    /// Resumes appends and reads.
+    fn end_truncation(&self) {
+        self.shared.state.borrow_mut().health.end_truncation();
         self.shared.watch.notify();
     }
 }

@@ -7,13 +7,12 @@
 
 use super::Log;
 use super::copy::{CopyRequest, CopyResult};
-use super::damage::DrainRequest;
 use super::misplaced::Recycling;
 use super::removal::{Disposal, Extent, Proof};
 use super::segment_builder::SegmentBuilder;
-use crate::disk::{Disk, DiskError};
+use crate::Position;
+use crate::disk::{Disk, DiskError, OpenMode};
 use crate::layout::{clean_name, damaged_name, segment_name};
-use crate::{ChangeError, Latch, Position};
 use millrace_model::Offset;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -58,65 +57,6 @@ impl MissingFramePolicy {
 }
 
 impl<D: Disk> Log<D> {
-    /// Replaces the known damage with frames from `source`. Returns the number of bytes copied, or
-    /// `None` if no segment could be completed. Recovery can find further damage afterwards.
-    ///
-    /// # Errors
-    /// Same as [`Log::skip_damage`].
-    pub async fn rebuild(&self, source: &dyn ReplicaSource) -> Result<Option<u64>, ChangeError> {
-        let draining = DrainRequest::new(self);
-        // A latched log is reported below.
-        let _ = self.confirm_last_write().await;
-        if self.preserve_gap().await? {
-            self.shared.state.borrow_mut().health.on_gap_preserved();
-        }
-        let _guards = (
-            self.without_compaction().await,
-            self.shared.device_gate.enter().await,
-            self.shared.changes_gate.enter().await,
-        );
-        self.begin_repair(|end| end).await?;
-        drop(draining);
-        let _prealloc_guard = self.shared.prealloc_gate.enter().await;
-        let mut copied = BTreeMap::new();
-        let rebuilt = self
-            .rebuild_segments(source, MissingFramePolicy::Abort, &mut copied)
-            .await;
-        let before = self.latch_reason();
-        self.load_rebuilt(&copied).await?;
-        if copied.is_empty() {
-            return Ok(rebuilt.map(|()| None)?);
-        }
-        let offset = |latch| match latch {
-            Some(Latch::Damaged { offset, .. }) => Some(offset),
-            _ => None,
-        };
-        let is_stuck = offset(self.latch_reason()).is_some_and(|it| Some(it) <= offset(before));
-        Ok((!is_stuck).then(|| copied.values().sum()))
-    }
-
-    /// Ends a repair after which damage may remain, and loads the segments in `copied`.
-    pub(super) async fn load_rebuilt(
-        &self,
-        copied: &BTreeMap<Offset, u64>,
-    ) -> Result<(), DiskError> {
-        if copied.is_empty() {
-            self.end_truncation();
-            return Ok(());
-        }
-        let suspects = self.shared.state.borrow().damage.suspects().to_vec();
-        if let Err(error) = self.rerun_recovery(None).await {
-            // The indexes in memory no longer describe the files.
-            self.fail(&error.to_string());
-            self.end_truncation();
-            return Err(error);
-        }
-        for base in suspects.into_iter().filter(|it| !copied.contains_key(it)) {
-            self.mark_suspect(base);
-        }
-        Ok(())
-    }
-
     /// Rebuilds the damaged segments' files, and records the bytes copied for each. The caller must
     /// hold all gates, and rerun recovery if there are any.
     pub(super) async fn rebuild_segments(
@@ -147,7 +87,7 @@ impl<D: Disk> Log<D> {
         }
         while let Some((base, end)) = damaged.pop_last() {
             let temp_path = dir.join(clean_name(base));
-            let file = self.create_temporary(&temp_path).await?;
+            let file = self.shared.storage.create_temporary(&temp_path).await?;
             let built = SegmentBuilder::new(self, source, policy, file, base)
                 .build(end, cut_short == Some(base))
                 .await;
@@ -275,5 +215,36 @@ impl<D: Disk> Log<D> {
 
     async fn end_of_last_file(&self, base: Offset) -> Result<Offset, DiskError> {
         self.intact_frames(base).await?.log_end().await
+    }
+
+    /// Adds the base and end offsets of the sealed segments that recovery would scan along with the
+    /// `damaged` ones, because their trailers or footers have become invalid since they were loaded.
+    async fn add_invalid_seals(
+        &self,
+        damaged: &mut BTreeMap<Offset, Offset>,
+    ) -> Result<(), DiskError> {
+        let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
+        let segments = self.shared.state.borrow().segments.clone();
+        let mut needs_footer = true;
+        for segment in segments.iter().rev() {
+            if !segment.is_sealed() || damaged.contains_key(&segment.base) {
+                needs_footer = true;
+                continue;
+            }
+            let file = storage
+                .disk
+                .open(&self.path(segment.base), OpenMode::Read)
+                .await?;
+            let trailer = storage.read_trailer(&file, seed, segment.base).await?;
+            let is_invalid = trailer.is_none_or(|it| it.next != segment.end)
+                || needs_footer
+                    && storage
+                        .read_end_state(&file, seed, segment)
+                        .await?
+                        .is_none();
+            damaged.extend(is_invalid.then_some((segment.base, segment.end)));
+            needs_footer = is_invalid;
+        }
+        Ok(())
     }
 }

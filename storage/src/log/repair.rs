@@ -338,4 +338,27 @@ impl<D: Disk> Shared<D> {
         }
         Ok(())
     }
+
+    /// Creates a file in place of any leftover from an earlier attempt.
+    pub(super) async fn create_temporary(&self, path: &Path) -> Result<D::File, DiskError> {
+        let disk = &self.disk;
+        match disk.remove_file(path).await {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => {
+                disk.open(path, OpenMode::CreateNew(Durability::OnSync))
+                    .await
+            }
+        }
+    }
+
+    pub(super) async fn write_blocks(
+        &self,
+        file: &D::File,
+        (at, blocks): (Position, Vec<u8>),
+    ) -> Result<(), DiskError> {
+        match blocks.is_empty() {
+            true => Ok(()),
+            false => file.write_at(&self.page_of(&blocks), at.0).await,
+        }
+    }
 }

@@ -6,13 +6,11 @@ use super::compact::{EarlyExit, PassState};
 use super::seal::SegmentEnd;
 use crate::IoClass;
 use crate::compaction::{CompactionResult, FrameCleaner, RewriteContext, Rewriter};
-use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
+use crate::disk::{Disk, DiskError};
 use crate::layout::clean_name;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::segment::{Segment, Stage};
-use millrace_model::Offset;
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -30,7 +28,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<usize, EarlyExit> {
         let temp_path = self.shared.dir.join(clean_name(sources[0].base));
         let disk = &self.shared.storage.disk;
-        let file = self.create_temporary(&temp_path).await?;
+        let file = self.shared.storage.create_temporary(&temp_path).await?;
         let written = match self.write_new(&file, sources, pass).await {
             Ok((count, segment, removed)) => {
                 drop(file);
@@ -53,18 +51,6 @@ impl<D: Disk> Log<D> {
         result.bytes_after += segment.bytes();
         result.records_removed += removed;
         Ok(count)
-    }
-
-    /// Creates a file in place of any leftover from an earlier attempt.
-    pub(super) async fn create_temporary(&self, path: &Path) -> Result<D::File, DiskError> {
-        let disk = &self.shared.storage.disk;
-        match disk.remove_file(path).await {
-            Err(error) if !error.is_not_found() => Err(error),
-            _ => {
-                disk.open(path, OpenMode::CreateNew(Durability::OnSync))
-                    .await
-            }
-        }
     }
 
     /// Writes, seals and syncs the new segment. Returns the number of sources used, the segment,
@@ -147,21 +133,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), DiskError> {
         let scheduler = &self.shared.storage.scheduler;
         let _permit = scheduler.admit(IoClass::Compaction, blocks.1.len()).await;
-        self.write_blocks(file, blocks).await
-    }
-
-    pub(super) async fn write_blocks(
-        &self,
-        file: &D::File,
-        (at, blocks): (Position, Vec<u8>),
-    ) -> Result<(), DiskError> {
-        match blocks.is_empty() {
-            true => Ok(()),
-            false => {
-                file.write_at(&self.shared.storage.page_of(&blocks), at.0)
-                    .await
-            }
-        }
+        self.shared.storage.write_blocks(file, blocks).await
     }
 
     /// Replaces `sources` with `new`, whose file must be durable.
@@ -220,28 +192,6 @@ impl<D: Disk> Log<D> {
             tracing::warn!(%log, %error, "could not delete merged segments");
         }
         Ok(())
-    }
-
-    /// Removes the files of merged segments, after making the compacted segments' names durable.
-    /// The caller must hold `changes_gate`.
-    pub(super) async fn remove_merged(&self) -> Result<(), DiskError> {
-        let (storage, dir) = (&self.shared.storage, &self.shared.dir);
-        if self.last_merged().is_none() {
-            return Ok(());
-        }
-        storage.disk.sync_dir(dir).await?;
-        while let Some(base) = self.last_merged() {
-            match storage.disk.remove_file(&self.path(base)).await {
-                Err(error) if !error.is_not_found() => return Err(error),
-                _ => {}
-            }
-            self.shared.state.borrow_mut().segments.on_merged_removed();
-        }
-        storage.disk.sync_dir(dir).await
-    }
-
-    fn last_merged(&self) -> Option<Offset> {
-        self.shared.state.borrow().segments.last_merged()
     }
 }
 

@@ -4,9 +4,8 @@
 use super::state::State;
 use super::{FrameRun, Log};
 use crate::disk::Disk;
-use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::{ChangeError, ProducerSnapshot, ReadError};
-use millrace_model::{LeaderEpoch, LeaderEpochs, Offset, Timestamp};
+use millrace_model::{LeaderEpoch, LeaderEpochs, Offset};
 
 /// A log's start and end offsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,26 +41,6 @@ impl<D: Disk> Log<D> {
                 Ok(())
             }
         }
-    }
-
-    /// Appends a leader's frames with their offsets, epochs and checksums unchanged. They must
-    /// start at [`Log::accepted_end`], and their epochs must not decrease. Producer state and the
-    /// epoch cache are updated as on the leader.
-    ///
-    /// # Errors
-    /// [`ReplicaError`]. The frames before the rejected one are appended, as [`Log::accepted_end`]
-    /// shows; the rest have no effect.
-    pub fn append_replica(&self, now: Timestamp, run: &ReplicaRun) -> Result<(), ReplicaError> {
-        let (appended, acknowledged) = {
-            let mut state = self.shared.state.borrow_mut();
-            let before = state.ack_end();
-            let appended = state.append_replica(now, run);
-            (appended, state.ack_end() != before)
-        };
-        if acknowledged {
-            self.shared.watch.notify();
-        }
-        appended
     }
 
     /// Returns the log's start and end offsets.
@@ -195,5 +174,35 @@ impl<D: Disk> Log<D> {
     /// records are visible.
     pub fn notify(&self) {
         self.shared.watch.notify();
+    }
+
+    /// Returns the leader epoch of an offset that recovery has reached.
+    #[must_use]
+    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let state = self.shared.state.borrow();
+        let found = state
+            .epochs
+            .starts()
+            .iter()
+            .rfind(|it| it.start <= offset)?;
+        (offset < state.ack_end()).then_some(found.epoch)
+    }
+
+    /// Returns the base offset of the segment that has `offset`.
+    #[must_use]
+    pub fn segment_start(&self, offset: Offset) -> Offset {
+        let state = self.shared.state.borrow();
+        state
+            .segments
+            .containing(offset)
+            .map_or(offset, |it| it.base)
+    }
+
+    /// Whether a segment was sealed since the last maintenance while the log exceeded its retention
+    /// limits. The broker can then run retention early, so that the next
+    /// segment reuses a deleted file.
+    #[must_use]
+    pub fn exceeds_retention_size(&self) -> bool {
+        self.shared.state.borrow().cleanup.exceeds_retention()
     }
 }

@@ -1,12 +1,14 @@
 //! Reads the intact frames of a log that may be damaged, for its own repair or another replica's.
 
 use super::Log;
+use super::copy::CopyResult;
 use super::unreadable::PartialRead;
 use crate::disk::{Disk, DiskError, OpenMode};
 use crate::layout::segment_base;
 use crate::position::Position;
 use millrace_model::{
-    FRAME_ALIGN, FRAME_HEADER_LEN, Frame, FrameHeader, LeaderEpoch, Offset, WriteHeader,
+    FRAME_ALIGN, FRAME_HEADER_LEN, Frame, FrameHeader, Gap, GapCause, LeaderEpoch, Offset,
+    WriteHeader,
 };
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -122,23 +124,6 @@ pub(super) struct JournaledFrames {
 }
 
 impl<D: Disk> Log<D> {
-    /// Returns the leader epoch of an offset that recovery has reached.
-    #[must_use]
-    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let state = self.shared.state.borrow();
-        let found = state
-            .epochs
-            .starts()
-            .iter()
-            .rfind(|it| it.start <= offset)?;
-        (offset < state.ack_end()).then_some(found.epoch)
-    }
-
-    /// Returns whether recovery has stopped at damage, so that the log has not loaded its later frames.
-    pub(super) fn is_partly_recovered(&self) -> bool {
-        self.shared.state.borrow().health.is_damaged()
-    }
-
     /// Returns the offsets and the size of each of the log's runs in the journal, in offset order.
     pub(super) fn journal_runs(&self) -> Vec<(Range<Offset>, usize)> {
         let journal = self.shared.storage.journal();
@@ -272,6 +257,111 @@ impl<D: Disk> Log<D> {
             previous_end = (frames.expected, frames.position);
         }
         frames.expected = offset;
+        Ok(frames)
+    }
+
+    pub(super) async fn read_from_file(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<CopyResult, DiskError> {
+        let (mut next, mut copy) = (offsets.start, Vec::new());
+        let mut gap = GapCause::Missing.until(offsets.end);
+        let files = self.segment_files().await?;
+        let Some(base) = files.into_iter().rfind(|it| *it <= next) else {
+            return Ok(Err(gap));
+        };
+        let mut frames = self.intact_frames_from(base, next).await?;
+        while next < offsets.end
+            && let Some(frame) = frames.next().await?
+            && (copy.is_empty() || copy.len() + frame.len() <= READ_LEN)
+        {
+            if frame.header().base_offset > next {
+                gap.end = frame.header().base_offset;
+                break;
+            }
+            copy.extend_from_slice(frame.bytes());
+            next = frame.next_offset();
+        }
+        if frames.error.is_some() {
+            gap.cause = GapCause::Unreadable;
+        }
+        Ok(frames_or(copy, gap))
+    }
+
+    /// Returns the offset and epoch of the last record below `end`, even beyond the damage at which
+    /// recovery has stopped, or in the journal.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the call can be repeated.
+    pub async fn last_record(
+        &self,
+        end: Offset,
+    ) -> Result<Option<(Offset, LeaderEpoch)>, DiskError> {
+        let last_below = |it: Offset| it.min(end).0.checked_sub(1).map(Offset);
+        if !self.is_partly_recovered() {
+            let last = last_below(self.ack_end());
+            return Ok(last.map(|it| (it, self.epoch_at(it).unwrap_or_default())));
+        }
+        let last_of = |it: FrameHeader| last_below(it.next_offset()).zip(Some(it.leader_epoch));
+        let (mut runs, mut journaled) = (self.journal_runs(), None);
+        runs.retain(|(offsets, _)| offsets.start < end);
+        while journaled.is_none()
+            && let Some((run, _)) = runs.pop()
+        {
+            let frames = self.journaled_frames(run.start..run.end.min(end), usize::MAX);
+            journaled = frames.await?.intact.back().and_then(|(it, _)| last_of(*it));
+        }
+        let files = self.segment_files().await?;
+        for base in files.into_iter().rev().filter(|it| *it < end) {
+            let (mut frames, mut last) = (self.intact_frames(base).await?, None);
+            while let Some(header) = frames.next().await?.map(|it| *it.header())
+                && header.base_offset < end
+            {
+                last = last_of(header);
+            }
+            if last.is_some() {
+                return Ok(last.max(journaled));
+            }
+        }
+        Ok(journaled)
+    }
+
+    /// Checks that the segments with known damage can be read.
+    ///
+    /// # Errors
+    /// The error of an unreadable block.
+    pub async fn check_readable(&self) -> Result<(), DiskError> {
+        let storage = &self.shared.storage;
+        for base in self.damaged_bases() {
+            // A missing file is ordinary damage.
+            let Ok(file) = storage.disk.open(&self.path(base), OpenMode::Read).await else {
+                continue;
+            };
+            let mut at = self.shared.state.borrow_mut().damage.resume_check(base);
+            loop {
+                let read = storage.read_partial(&file, at, READ_LEN).await?;
+                if let Some(error) = read.error {
+                    self.shared
+                        .state
+                        .borrow_mut()
+                        .damage
+                        .suspend_check(base, at);
+                    return Err(error);
+                }
+                if read.page.as_ref().len() < READ_LEN {
+                    break;
+                }
+                at += READ_LEN as u64;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn frames_or(frames: Vec<u8>, gap: Gap) -> CopyResult {
+    if frames.is_empty() {
+        Err(gap)
+    } else {
         Ok(frames)
     }
 }

@@ -2,8 +2,6 @@
 
 use super::Log;
 use crate::disk::Disk;
-use crate::files::SegmentKey;
-use crate::layout::segment_base;
 use crate::{IoClass, ReadError};
 use millrace_model::Offset;
 
@@ -34,22 +32,5 @@ impl<D: Disk> Log<D> {
             // The segment was replaced or removed in the meantime.
             None => Some((from, 0)),
         })
-    }
-
-    /// Marks a segment as damaged if its file is gone while a later one exists. Without later
-    /// files, the disk may only be unmounted.
-    pub(super) async fn suspect_if_missing(&self, key: SegmentKey) {
-        let entries = self.shared.storage.disk.list(&self.shared.dir).await;
-        let mut bases = entries
-            .iter()
-            .flatten()
-            .filter_map(|it| segment_base(&it.name));
-        let is_missing = bases.find(|base| *base >= key.base) > Some(key.base);
-        let is_stable =
-            self.shared.state.borrow().health.truncation().is_none() && !self.is_latched();
-        if is_missing && is_stable && self.is_current(key) && self.mark_suspect(key.base) {
-            let path = self.path(key.base);
-            tracing::error!(log = %self.name(), path = %path.display(), "a segment is missing");
-        }
     }
 }

@@ -151,13 +151,8 @@ impl<D: Disk> Log<D> {
         segment.stage = end.stage();
         let next = segment.end;
         state.appender.mark_sealed_before(next);
-        drop(state);
-        let exceeds_retention = self.expired().segments > 0;
-        self.shared
-            .state
-            .borrow_mut()
-            .cleanup
-            .set_exceeds_retention(exceeds_retention);
+        let exceeds_retention = state.expired().segments > 0;
+        state.cleanup.set_exceeds_retention(exceeds_retention);
         Ok(())
     }
 
@@ -230,6 +225,28 @@ impl<D: Disk> Log<D> {
             .spares
             .push(Spare { name, len });
         Ok(())
+    }
+
+    /// Removes the files of merged segments, after making the compacted segments' names durable.
+    /// The caller must hold `changes_gate`.
+    pub(super) async fn remove_merged(&self) -> Result<(), DiskError> {
+        let (storage, dir) = (&self.shared.storage, &self.shared.dir);
+        if self.last_merged().is_none() {
+            return Ok(());
+        }
+        storage.disk.sync_dir(dir).await?;
+        while let Some(base) = self.last_merged() {
+            match storage.disk.remove_file(&self.path(base)).await {
+                Err(error) if !error.is_not_found() => return Err(error),
+                _ => {}
+            }
+            self.shared.state.borrow_mut().segments.on_merged_removed();
+        }
+        storage.disk.sync_dir(dir).await
+    }
+
+    fn last_merged(&self) -> Option<Offset> {
+        self.shared.state.borrow().segments.last_merged()
     }
 }
 

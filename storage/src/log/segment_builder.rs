@@ -100,7 +100,11 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         self.rewriter
             .confirm(self.last_epoch().unwrap_or_default(), end);
         let (_, blocks, _) = self.rewriter.finish();
-        self.log.write_blocks(&self.file, blocks).await?;
+        self.log
+            .shared
+            .storage
+            .write_blocks(&self.file, blocks)
+            .await?;
         self.file.sync().await?;
         Ok(Some((self.base, self.copied)))
     }
@@ -280,7 +284,13 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         self.rewriter.copy(frame, header.delete_horizon);
         (self.next, self.previous) = (header.next_offset(), Some(header));
         match self.rewriter.take(WRITE_LEN) {
-            Some(blocks) => self.log.write_blocks(&self.file, blocks).await,
+            Some(blocks) => {
+                self.log
+                    .shared
+                    .storage
+                    .write_blocks(&self.file, blocks)
+                    .await
+            }
             None => Ok(()),
         }
     }

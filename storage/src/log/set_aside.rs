@@ -9,9 +9,8 @@ use super::removal::TEMPORARY_FILE;
 use super::salvage::READ_LEN;
 use crate::ReadError;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
-use crate::kept_file::KeptFile;
 use crate::position::Position;
-use millrace_model::{Frame, FrameHeader, LeaderEpoch, Offset};
+use millrace_model::{Frame, LeaderEpoch, Offset};
 use std::ops::Range;
 
 /// The suffix of an empty file that makes the next truncation keep its segments.
@@ -86,7 +85,7 @@ impl<D: Disk> Log<D> {
         let _guard = self.shared.changes_gate.enter().await;
         let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
         let temp_path = dir.join(TEMPORARY_FILE);
-        let file = self.create_temporary(&temp_path).await?;
+        let file = self.shared.storage.create_temporary(&temp_path).await?;
         if let Err(error) = self.write_backup(&file, backup).await {
             let _ = disk.remove_file(&temp_path).await;
             return Err(error);
@@ -118,20 +117,12 @@ impl<D: Disk> Log<D> {
                 .await?;
         }
         let dir = &self.shared.dir;
-        self.create_temporary(&dir.join(backup.pending_name()))
+        self.shared
+            .storage
+            .create_temporary(&dir.join(backup.pending_name()))
             .await?;
         self.shared.storage.disk.sync_dir(dir).await?;
         Ok(Some(backup))
-    }
-
-    /// Returns the base offset of the segment that has `offset`.
-    #[must_use]
-    pub fn segment_start(&self, offset: Offset) -> Offset {
-        let state = self.shared.state.borrow();
-        state
-            .segments
-            .containing(offset)
-            .map_or(offset, |it| it.base)
     }
 
     /// Describes the local records from `from` on, unless there are none or they are set aside.
@@ -172,67 +163,6 @@ impl<D: Disk> Log<D> {
         Ok(len)
     }
 
-    /// Returns the offset and epoch of the last record below `end`, even beyond the damage at which
-    /// recovery has stopped, or in the journal.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the call can be repeated.
-    pub async fn last_record(
-        &self,
-        end: Offset,
-    ) -> Result<Option<(Offset, LeaderEpoch)>, DiskError> {
-        let last_below = |it: Offset| it.min(end).0.checked_sub(1).map(Offset);
-        if !self.is_partly_recovered() {
-            let last = last_below(self.ack_end());
-            return Ok(last.map(|it| (it, self.epoch_at(it).unwrap_or_default())));
-        }
-        let last_of = |it: FrameHeader| last_below(it.next_offset()).zip(Some(it.leader_epoch));
-        let (mut runs, mut journaled) = (self.journal_runs(), None);
-        runs.retain(|(offsets, _)| offsets.start < end);
-        while journaled.is_none()
-            && let Some((run, _)) = runs.pop()
-        {
-            let frames = self.journaled_frames(run.start..run.end.min(end), usize::MAX);
-            journaled = frames.await?.intact.back().and_then(|(it, _)| last_of(*it));
-        }
-        let files = self.segment_files().await?;
-        for base in files.into_iter().rev().filter(|it| *it < end) {
-            let (mut frames, mut last) = (self.intact_frames(base).await?, None);
-            while let Some(header) = frames.next().await?.map(|it| *it.header())
-                && header.base_offset < end
-            {
-                last = last_of(header);
-            }
-            if last.is_some() {
-                return Ok(last.max(journaled));
-            }
-        }
-        Ok(journaled)
-    }
-
-    /// Returns the log's files of truncated records.
-    #[must_use]
-    pub fn backups(&self) -> Vec<TruncationBackup> {
-        self.shared.state.borrow().set_aside.backups().to_vec()
-    }
-
-    /// Returns the files that recovery has set aside.
-    #[must_use]
-    pub fn kept_files(&self) -> Vec<KeptFile> {
-        self.shared.state.borrow().set_aside.kept().to_vec()
-    }
-
-    /// Sets aside the tail that recovery had to leave in place. The caller must hold the device gate.
-    pub(super) async fn set_aside_invalid_tail(&self) -> Result<(), DiskError> {
-        let Some(tail) = self.shared.state.borrow().set_aside.invalid_tail().cloned() else {
-            return Ok(());
-        };
-        let kept = self.shared.storage.set_aside_tail(&self.shared.dir, &tail);
-        let kept = Box::pin(kept).await?;
-        self.shared.state.borrow_mut().set_aside.on_tail_kept(kept);
-        Ok(())
-    }
-
     /// Lists the segment files that can have records from `from` on.
     async fn files_from(&self, from: Offset) -> Result<Vec<Offset>, DiskError> {
         let mut files = self.segment_files().await?;
@@ -250,7 +180,9 @@ impl<D: Disk> Log<D> {
             pending.extend_from_slice(frames);
             if pending.len() >= READ_LEN {
                 let len = pending.len() - pending.len() % BLOCK_LEN;
-                self.write_blocks(file, (at, pending.drain(..len).collect()))
+                self.shared
+                    .storage
+                    .write_blocks(file, (at, pending.drain(..len).collect()))
                     .await?;
                 at = at.plus(len);
             }
@@ -260,7 +192,10 @@ impl<D: Disk> Log<D> {
             true => self.copy_from_files(backup.from, &mut write).await?,
             false => self.copy_readable(backup, &mut write).await?,
         }
-        self.write_blocks(file, (at, pending)).await?;
+        self.shared
+            .storage
+            .write_blocks(file, (at, pending))
+            .await?;
         file.sync().await
     }
 

@@ -11,19 +11,13 @@
 //! **Invariant:** only a leader validates markers. A marker in a log always ends its transaction.
 
 use super::Log;
-use super::producer_input::{ProducerInput, TransactionMode};
 use super::state::State;
-use crate::aborted::{AbortedTransaction, SegmentTransactions};
-use crate::disk::{Disk, DiskError, File};
-use crate::footer::Footer;
-use crate::producers::{self, Guard, Producers, Verification};
-use crate::scan::{FrameSummary, Item};
-use crate::segment::{Segment, Stage};
-use crate::{AppendError, Appended, MarkerError, ReadError, SequenceError};
-use bytes::Bytes;
+use crate::aborted::AbortedTransaction;
+use crate::disk::Disk;
+use crate::producers::{Guard, Verification};
+use crate::{MarkerError, ReadError, SequenceError};
 use millrace_model::{
-    Frame, MARKER_FRAME_LEN, Offset, ProducerEpoch, ProducerId, ProducerStamp, Timestamp,
-    TransactionFlow, TransactionMarker,
+    Offset, ProducerEpoch, ProducerId, ProducerStamp, Timestamp, TransactionFlow, TransactionMarker,
 };
 use std::ops::Range;
 
@@ -43,62 +37,6 @@ impl<D: Disk> Log<D> {
         state.advance_clock(now);
         let clock = state.clock;
         state.producers.verify(stamp, version, clock)
-    }
-
-    /// Like [`Log::append`], but the batch may be transactional. A transaction's first batch needs
-    /// the guard from its verification; other batches ignore `guard`.
-    ///
-    /// # Errors
-    /// [`AppendError`]. [`SequenceError::NoTransaction`] means that no transaction is open and the
-    /// guard is invalid, because a marker arrived before the coordinator's response.
-    pub fn append_transactional(
-        &self,
-        now: Timestamp,
-        chunks: &[Bytes],
-        guard: Option<Guard>,
-    ) -> Result<Appended, AppendError> {
-        self.append_input(
-            now,
-            ProducerInput::Frame(chunks),
-            TransactionMode::InTransaction(guard),
-        )
-    }
-
-    /// Like [`Log::append_transactional`], for a record batch without a frame; see
-    /// [`Log::append_batch`].
-    ///
-    /// # Errors
-    /// Same as [`Log::append_transactional`].
-    pub fn append_transactional_batch(
-        &self,
-        now: Timestamp,
-        batch: &[Bytes],
-        guard: Option<Guard>,
-    ) -> Result<Appended, AppendError> {
-        self.append_input(
-            now,
-            ProducerInput::Batch(batch),
-            TransactionMode::InTransaction(guard),
-        )
-    }
-
-    /// Appends a transaction marker. The producer need not have an open transaction here, because
-    /// it may have written no records. A duplicate marker has no effect on readers.
-    ///
-    /// The coordinator discards the transaction once it gets the response, so the caller must wait
-    /// until the marker is durable and committed, even if other appends are acknowledged from
-    /// memory. See [`Log::durable_end`] and [`Log::flush`].
-    ///
-    /// # Errors
-    /// [`AppendError::Marker`] if the marker is fenced. Any other error is temporary, and the
-    /// marker should be resent.
-    pub fn append_marker(
-        &self,
-        now: Timestamp,
-        marker: &TransactionMarker,
-        version: TransactionFlow,
-    ) -> Result<Appended, AppendError> {
-        self.run_append(|state| state.append_marker(now, marker, version))
     }
 
     /// Checks a marker's epochs as [`Log::append_marker`] would.
@@ -186,135 +124,9 @@ impl<D: Disk> Log<D> {
         let first = state.segments.front();
         first.map_or(offset, |first| first.base.max(offset))
     }
-
-    /// Rebuilds a sealed segment's transaction index from its frames because its footer is damaged.
-    /// Returns `None` if the log's segments have changed.
-    pub(super) async fn scan_transactions(
-        &self,
-        segment: &Segment,
-    ) -> Result<Option<SegmentTransactions>, ReadError> {
-        let Some(mut producers) = self.producers_before(segment.base).await? else {
-            return Ok(None);
-        };
-        Ok(self.apply_segment(segment, &mut producers).await?)
-    }
-
-    /// Rebuilds the producer state at the start of a segment from the last valid footer before it
-    /// and the frames in between.
-    pub(super) async fn producers_before(
-        &self,
-        base: Offset,
-    ) -> Result<Option<Producers>, DiskError> {
-        let (mut at, mut intermediate) = (base, Vec::new());
-        let mut producers = loop {
-            let Some(segment) = self.segment_before(at) else {
-                break self.deleted_producers(at);
-            };
-            if let Some(producers) = self.producers_after(&segment).await? {
-                break producers;
-            }
-            at = segment.base;
-            intermediate.push(segment);
-        };
-        for segment in intermediate.iter().rev() {
-            if self.apply_segment(segment, &mut producers).await?.is_none() {
-                return Ok(None);
-            }
-        }
-        Ok(Some(producers))
-    }
-
-    fn segment_before(&self, base: Offset) -> Option<Segment> {
-        let state = self.shared.state.borrow();
-        state
-            .segments
-            .containing(Offset(base.0.checked_sub(1)?))
-            .cloned()
-    }
-
-    fn deleted_producers(&self, end: Offset) -> Producers {
-        let state = self.shared.state.borrow();
-        let deleted = state.deleted.as_ref().filter(|deleted| deleted.end == end);
-        let producers = deleted.and_then(|deleted| producers::decode(&deleted.producers).ok());
-        producers.unwrap_or_default()
-    }
-
-    /// Reads the producer state at the end of a segment from its footer, if that is valid.
-    async fn producers_after(&self, segment: &Segment) -> Result<Option<Producers>, DiskError> {
-        let Stage::Sealed {
-            footer_at,
-            footer_len,
-            ..
-        } = segment.stage
-        else {
-            return Ok(None);
-        };
-        let Some(file) = self.open_version(self.key_of(segment)).await? else {
-            return Ok(None);
-        };
-        let page = file.read_at(footer_at.0, footer_len as usize).await?;
-        let seed = self.shared.id.checksum_seed();
-        let footer = Footer::decode(page.as_ref(), seed, segment.base, segment.end);
-        Ok(footer.and_then(|footer| footer.producers()).ok())
-    }
-
-    /// Applies a segment's frames to `producers`, and returns the segment's transaction index.
-    async fn apply_segment(
-        &self,
-        segment: &Segment,
-        producers: &mut Producers,
-    ) -> Result<Option<SegmentTransactions>, DiskError> {
-        let Some(file) = self.open_version(self.key_of(segment)).await? else {
-            return Ok(None);
-        };
-        let (seed, base, end) = (self.shared.id.checksum_seed(), segment.base, segment.end);
-        let mut transactions = SegmentTransactions::default();
-        let storage = &self.shared.storage;
-        let scanned = storage.scan(&file, seed, base, Some(end), |_, item| {
-            if let Item::Frame(frame) = item {
-                if let Some(aborted) = producers.apply_frame(frame) {
-                    transactions.push(aborted);
-                }
-                producers.confirm_below(frame.next);
-            }
-        });
-        scanned.await?;
-        transactions.close(producers.first_open());
-        Ok(Some(transactions))
-    }
 }
 
 impl<D: Disk> State<D> {
-    /// See [`Log::append_marker`].
-    fn append_marker(
-        &mut self,
-        now: Timestamp,
-        marker: &TransactionMarker,
-        version: TransactionFlow,
-    ) -> Result<Appended, AppendError> {
-        self.advance_clock(now);
-        self.admit(MARKER_FRAME_LEN)?;
-        self.producers.check_marker(marker, version)?;
-        if self.is_roll_due(MARKER_FRAME_LEN) {
-            self.close_segment();
-        }
-        let base = self.appender.accepted().offset;
-        let bytes = marker.frame(base, self.epoch, self.clock, self.seed);
-        let frame = Frame::check_stored(&bytes, self.seed).expect("the frame was just built");
-        let frame = FrameSummary::from_frame(&frame);
-        self.appender.stage(bytes.len()).copy_from_slice(&bytes);
-        self.accept_staged(&frame);
-        self.producers.release_guards(marker, version);
-        self.health.clear_full();
-        Ok(Appended {
-            base_offset: frame.base,
-            next_offset: frame.next,
-            append_timestamp: frame.append_timestamp,
-            duplicate: false,
-            producer: None,
-        })
-    }
-
     /// See [`Log::last_stable_offset`].
     fn last_stable_offset(&mut self, high_watermark: Offset) -> Offset {
         let stable = self.stable_below(high_watermark);

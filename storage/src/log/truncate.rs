@@ -5,13 +5,11 @@
 //! running recovery.
 
 use super::Log;
-use super::recover::{RepairPlan, recover};
 use super::state::State;
-use crate::IoClass;
 use crate::disk::{Disk, DiskError};
 use crate::producers::ProducerSnapshot;
 use crate::start_file::StartFile;
-use crate::{ChangeError, Latch, OpenError, ReadError};
+use crate::{ChangeError, IoClass, Latch, ReadError};
 use millrace_model::Offset;
 
 /// The largest possible log start offset. It leaves room for the following offsets in a record
@@ -206,59 +204,5 @@ impl<D: Disk> Log<D> {
 
     async fn execute_truncation(&self) -> Result<(), DiskError> {
         self.rerun_recovery(None).await
-    }
-
-    /// Reruns recovery and adopts its result, as if the log had been reopened. No task may have its
-    /// files open.
-    pub(super) async fn rerun_recovery(
-        &self,
-        repair_plan: Option<RepairPlan>,
-    ) -> Result<(), DiskError> {
-        let shared = &self.shared;
-        shared.storage.files.close_log(shared.number.get());
-        let (now, is_tiered) = (shared.state.borrow().clock, self.settings().tiers());
-        let (is_repairing, dir) = (repair_plan.is_some(), shared.dir.as_path());
-        let recovered = recover(
-            &shared.storage,
-            (shared.id, dir),
-            now,
-            is_tiered,
-            repair_plan,
-        );
-        let (recovered, _) = recovered.await.map_err(|error| match error {
-            OpenError::Disk(error) => error,
-            misplaced @ OpenError::Misplaced(_) => DiskError {
-                operation: "recover",
-                path: dir.to_owned(),
-                source: std::io::Error::other(misplaced.to_string()),
-            },
-        })?;
-        shared
-            .storage
-            .cache
-            .evict_log(shared.number.replace(shared.storage.next_instance_number()));
-        shared.tail.borrow_mut().truncate(Offset::ZERO);
-        shared
-            .tail
-            .borrow_mut()
-            .mark_written(recovered.appender.written().offset);
-        // Recovery has removed the spare files.
-        shared.forget_spares();
-        {
-            let mut state = shared.state.borrow_mut();
-            state.replace(recovered);
-            // Reject appends until the journal has been replayed.
-            let end = state.appender.accepted().offset;
-            state.health.begin_truncation(end);
-        }
-        let replayed = self.replay(is_repairing).await;
-        self.end_truncation();
-        replayed
-    }
-
-    /// Resumes appends and reads.
-    pub(super) fn end_truncation(&self) {
-        self.shared.state.borrow_mut().health.end_truncation();
-        self.shared.watch.notify();
     }
 }

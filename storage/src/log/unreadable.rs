@@ -3,16 +3,13 @@
 //! **Invariant:** an unreadable block is never skipped or taken for a torn write, because the error
 //! may be temporary.
 
-use millrace_model::LogId;
-
-use super::Log;
 use super::removal::{Disposal, Extent};
-use super::salvage::READ_LEN;
-use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
+use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::kept_file::KeptContent;
 use crate::layout::{START_FILE, log_dir};
 use crate::storage::Shared;
 use crate::{OpenError, Storage};
+use millrace_model::LogId;
 
 /// The result of a read, with zeros in place of unreadable blocks.
 pub(crate) struct PartialRead<D: Disk> {
@@ -90,39 +87,6 @@ impl<D: Disk> Storage<D> {
         shared
             .remove_bytes(&dir, START_FILE, Extent::File, Disposal::Keep(&kept.name()))
             .await?;
-        Ok(())
-    }
-}
-
-impl<D: Disk> Log<D> {
-    /// Checks that the segments with known damage can be read.
-    ///
-    /// # Errors
-    /// The error of an unreadable block.
-    pub async fn check_readable(&self) -> Result<(), DiskError> {
-        let storage = &self.shared.storage;
-        for base in self.damaged_bases() {
-            // A missing file is ordinary damage.
-            let Ok(file) = storage.disk.open(&self.path(base), OpenMode::Read).await else {
-                continue;
-            };
-            let mut at = self.shared.state.borrow_mut().damage.resume_check(base);
-            loop {
-                let read = storage.read_partial(&file, at, READ_LEN).await?;
-                if let Some(error) = read.error {
-                    self.shared
-                        .state
-                        .borrow_mut()
-                        .damage
-                        .suspend_check(base, at);
-                    return Err(error);
-                }
-                if read.page.as_ref().len() < READ_LEN {
-                    break;
-                }
-                at += READ_LEN as u64;
-            }
-        }
         Ok(())
     }
 }

@@ -411,11 +411,54 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Returns an error if a failed write or damage has made the log read-only.
-    pub(super) fn check_writable(&self) -> Result<(), Latch> {
-        match self.latch_reason() {
-            None | Some(Latch::Full) => Ok(()),
-            Some(latch) => Err(latch),
+    /// Makes all frames durable in the log's files. The caller must hold the device gate.
+    pub(super) async fn write_all(&self) -> Result<(), DiskError> {
+        self.drain().await;
+        if !self.is_latched() && self.shared.state.borrow().has_unsynced_writes() {
+            self.sync_written().await?;
         }
+        let Some(latch) = self.latch_reason() else {
+            return Ok(());
+        };
+        let kind = match latch {
+            Latch::Full => std::io::ErrorKind::StorageFull,
+            _ => std::io::ErrorKind::Other,
+        };
+        Err(DiskError {
+            operation: "write to",
+            path: self.shared.dir.clone(),
+            source: std::io::Error::new(kind, latch.to_string()),
+        })
+    }
+
+    /// Sets aside the tail that recovery had to leave in place. The caller must hold the device gate.
+    pub(super) async fn set_aside_invalid_tail(&self) -> Result<(), DiskError> {
+        let Some(tail) = self.shared.state.borrow().set_aside.invalid_tail().cloned() else {
+            return Ok(());
+        };
+        let kept = self.shared.storage.set_aside_tail(&self.shared.dir, &tail);
+        let kept = Box::pin(kept).await?;
+        self.shared.state.borrow_mut().set_aside.on_tail_kept(kept);
+        Ok(())
+    }
+
+    /// Whether the writer must call [`Log::park_writer`] before its next write.
+    fn must_park(&self) -> bool {
+        !self.shared.state.borrow().write_mode.is_running() && !self.depends_on_journal()
+    }
+
+    /// Waits until the pause ends. The caller holds the device gate.
+    async fn park_writer(&self) {
+        while self.must_park() {
+            self.shared.state.borrow_mut().write_mode.park();
+            self.shared.watch.notify();
+            while self.shared.state.borrow().write_mode.is_parked() {
+                self.changed().await;
+            }
+        }
+    }
+
+    pub(super) fn depends_on_journal(&self) -> bool {
+        self.written_end() < self.shared.state.borrow().appender.next_to_journal()
     }
 }

@@ -1,16 +1,14 @@
 //! Reads the trailers and footers that let recovery accept a sealed segment without a scan.
 
 use super::ReplayState;
-use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
+use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::footer::{Footer, Trailer};
-use crate::log::Log;
 use crate::segment::{Segment, Stage};
 use crate::storage::Shared;
 use millrace_model::Offset;
-use std::collections::BTreeMap;
 
 impl<D: Disk> Shared<D> {
-    pub(super) async fn read_trailer(
+    pub(in crate::log) async fn read_trailer(
         &self,
         file: &D::File,
         seed: u32,
@@ -27,7 +25,7 @@ impl<D: Disk> Shared<D> {
         Ok(Trailer::decode(page.as_ref(), seed, base, len).ok())
     }
 
-    pub(super) async fn read_end_state(
+    pub(in crate::log) async fn read_end_state(
         &self,
         file: &D::File,
         seed: u32,
@@ -51,38 +49,5 @@ impl<D: Disk> Shared<D> {
             let producers = footer.producers().ok()?;
             Some((footer.epochs, producers))
         }))
-    }
-}
-
-impl<D: Disk> Log<D> {
-    /// Adds the base and end offsets of the sealed segments that recovery would scan along with the
-    /// `damaged` ones, because their trailers or footers have become invalid since they were loaded.
-    pub(in crate::log) async fn add_invalid_seals(
-        &self,
-        damaged: &mut BTreeMap<Offset, Offset>,
-    ) -> Result<(), DiskError> {
-        let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
-        let segments = self.shared.state.borrow().segments.clone();
-        let mut needs_footer = true;
-        for segment in segments.iter().rev() {
-            if !segment.is_sealed() || damaged.contains_key(&segment.base) {
-                needs_footer = true;
-                continue;
-            }
-            let file = storage
-                .disk
-                .open(&self.path(segment.base), OpenMode::Read)
-                .await?;
-            let trailer = storage.read_trailer(&file, seed, segment.base).await?;
-            let is_invalid = trailer.is_none_or(|it| it.next != segment.end)
-                || needs_footer
-                    && storage
-                        .read_end_state(&file, seed, segment)
-                        .await?
-                        .is_none();
-            damaged.extend(is_invalid.then_some((segment.base, segment.end)));
-            needs_footer = is_invalid;
-        }
-        Ok(())
     }
 }

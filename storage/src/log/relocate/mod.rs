@@ -11,7 +11,6 @@ use super::Log;
 use crate::disk::{Disk, DiskError};
 use crate::layout::{LOGS_DIR, log_dir, moving_dir};
 use crate::planted::{Planted, is_planted};
-use crate::space::Space;
 use crate::{ChangeError, Storage};
 pub use copy::MoveProgress;
 use copy::{LogCopy, Phase};
@@ -189,33 +188,15 @@ impl<D: Disk> CopiedMove<D> {
         let recorded = record.await;
         for copy in copies {
             match recorded {
-                Ok(()) => copy.log.switch_storage(copy),
+                Ok(()) => copy
+                    .log
+                    .switch_storage(&copy.target, copy.generation, copy.last_len()),
                 Err(_) => copy
                     .log
                     .latch_permanently("its move to another directory could not be recorded"),
             }
         }
         recorded
-    }
-}
-
-impl<D: Disk> Log<D> {
-    fn switch_storage(&self, copy: &LogCopy<D>) {
-        let (shared, target, id) = (&self.shared, &copy.target, self.id());
-        // With new keys, a reader that is opening a source file discards it and retries.
-        let number = shared.number.replace(target.next_instance_number());
-        shared.storage.files.close_log(number);
-        shared.storage.cache.evict_log(number);
-        shared.forget_spares();
-        if let Some(journal) = shared.storage.journal() {
-            journal.forget(id);
-        }
-        shared.storage.open.borrow_mut().remove(&id);
-        target.open.borrow_mut().insert(id, self.downgrade());
-        shared.storage.switch(Rc::clone(target), Rc::ptr_eq);
-        shared.dir.switch(log_dir(&target.root, id), PartialEq::eq);
-        self.enter_generation(copy.generation.unwrap_or_else(|| self.generation()));
-        shared.state.borrow_mut().space = Space::of_file(copy.last_len());
     }
 }
 

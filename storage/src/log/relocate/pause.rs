@@ -56,25 +56,3 @@ impl<D: Disk> Drop for Pause<D> {
         shared.watch.notify();
     }
 }
-
-impl<D: Disk> Log<D> {
-    /// Whether the writer must call [`Log::park_writer`] before its next write.
-    pub(in crate::log) fn must_park(&self) -> bool {
-        !self.shared.state.borrow().write_mode.is_running() && !self.depends_on_journal()
-    }
-
-    /// Waits until the pause ends. The caller holds the device gate.
-    pub(in crate::log) async fn park_writer(&self) {
-        while self.must_park() {
-            self.shared.state.borrow_mut().write_mode.park();
-            self.shared.watch.notify();
-            while self.shared.state.borrow().write_mode.is_parked() {
-                self.changed().await;
-            }
-        }
-    }
-
-    fn depends_on_journal(&self) -> bool {
-        self.written_end() < self.shared.state.borrow().appender.next_to_journal()
-    }
-}

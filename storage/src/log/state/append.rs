@@ -9,7 +9,8 @@ use crate::scan::FrameSummary;
 use crate::segment::{Segment, SegmentEndState, Stage, is_in_future};
 use crate::{AppendError, Appended};
 use millrace_model::{
-    FRAME_HEADER_LEN, Frame, MAX_FRAME_LEN, ProduceLimits, ProducedFrame, Timestamp,
+    FRAME_HEADER_LEN, Frame, MARKER_FRAME_LEN, MAX_FRAME_LEN, ProduceLimits, ProducedFrame,
+    RecordBatch, Timestamp, TransactionFlow, TransactionMarker, frame_len_for,
 };
 
 /// The number of producers above which they expire during a copy, and not only in maintenance.
@@ -237,6 +238,71 @@ impl<D: Disk> State<D> {
         if self.has_small_cached_write() {
             self.appender.expose();
         }
+    }
+
+    /// See [`crate::Log::append_marker`].
+    pub(crate) fn append_marker(
+        &mut self,
+        now: Timestamp,
+        marker: &TransactionMarker,
+        version: TransactionFlow,
+    ) -> Result<Appended, AppendError> {
+        self.advance_clock(now);
+        self.admit(MARKER_FRAME_LEN)?;
+        self.producers.check_marker(marker, version)?;
+        if self.is_roll_due(MARKER_FRAME_LEN) {
+            self.close_segment();
+        }
+        let base = self.appender.accepted().offset;
+        let bytes = marker.frame(base, self.epoch, self.clock, self.seed);
+        let frame = Frame::check_stored(&bytes, self.seed).expect("the frame was just built");
+        let frame = FrameSummary::from_frame(&frame);
+        self.appender.stage(bytes.len()).copy_from_slice(&bytes);
+        self.accept_staged(&frame);
+        self.producers.release_guards(marker, version);
+        self.health.clear_full();
+        Ok(Appended {
+            base_offset: frame.base,
+            next_offset: frame.next,
+            append_timestamp: frame.append_timestamp,
+            duplicate: false,
+            producer: None,
+        })
+    }
+
+    /// See [`crate::Log::append_mirrored`].
+    pub(crate) fn append_mirrored(
+        &mut self,
+        now: Timestamp,
+        batch: RecordBatch<'_>,
+        appended_at: Timestamp,
+    ) -> Result<Appended, AppendError> {
+        let (header, end) = (batch.header(), self.appender.accepted().offset);
+        assert_eq!(header.base_offset, end, "a log has no gaps");
+        self.advance_clock(now);
+        let len = frame_len_for(header.len).unwrap_or(usize::MAX);
+        self.admit(len)?;
+        if let Some(stamp) = batch.producer()
+            && !self.producers.contains(stamp.id)
+        {
+            self.expire_producers();
+            self.producer_share.admit(stamp.id)?;
+        }
+        if self.is_roll_due(len) {
+            self.close_segment();
+        }
+        let buffer = self.appender.stage(len);
+        let frame = Frame::mirror(buffer, batch, self.epoch, appended_at, self.seed);
+        let frame = FrameSummary::from_frame(&frame);
+        self.commit_staged_copy(&frame);
+        self.health.clear_full();
+        Ok(Appended {
+            base_offset: frame.base,
+            next_offset: frame.next,
+            append_timestamp: appended_at,
+            duplicate: false,
+            producer: None,
+        })
     }
 }
 

@@ -1,6 +1,9 @@
 //! The limits on what retention and compaction may remove, and when retention runs early or waits.
 
-use super::add_ms;
+use super::{State, add_ms};
+use crate::disk::Disk;
+use crate::retention::{self, ExpiredSegments, SegmentProperties};
+use crate::segment::Segment;
 use millrace_model::{Offset, Timestamp};
 
 /// The delay before retrying a failed segment deletion.
@@ -63,5 +66,33 @@ impl CleanupLimits {
 
     pub(crate) const fn retry_at(&self) -> Timestamp {
         self.retry_at
+    }
+}
+
+impl<D: Disk> State<D> {
+    /// Returns the segments that exceed the time or size retention limits.
+    pub(crate) fn expired(&self) -> ExpiredSegments {
+        let properties = self.aged_segments().map(|it| self.expiry_properties(it));
+        retention::expired(
+            properties,
+            &self.settings,
+            self.log_start,
+            self.cleanup.retain_from,
+            self.expiry,
+        )
+    }
+
+    /// Returns the properties by which a segment expires. The evicted records before it expire with
+    /// it, so it counts as no older than they may be.
+    pub(crate) fn expiry_properties(
+        &self,
+        (segment, origin): (&Segment, Timestamp),
+    ) -> SegmentProperties {
+        let mut properties = segment.retention_properties(origin);
+        if self.has_evicted() {
+            properties.newest_timestamp =
+                properties.newest_timestamp.max(self.tiering.head().newest);
+        }
+        properties
     }
 }
