@@ -16,7 +16,8 @@
 //! | `writer` | performs the writes |
 //! | `shared` | the journal methods of `Storage` |
 //!
-//! The first six do no I/O. The log's side is in `log/journal.rs`. `storage/FORMAT.md` specifies
+//! The first six do no I/O. The log's side is in `log/journal.rs` and `log/replay.rs`.
+//! `storage/FORMAT.md` specifies
 //! the format and explains why each crash point is safe.
 
 mod carry;

@@ -9,7 +9,6 @@
 use super::Log;
 use super::state::State;
 use super::walk::SegmentCursor;
-use crate::ReadError;
 use crate::compaction::{
     AbortedTransactions, CompactionResult, CompactionUrgency, FrameCleaner, KeyMap, KeyMapBuilder,
     LatestBatches, OpenTransactions, RecordFilter, Scope, next_check, scope,
@@ -18,10 +17,11 @@ use crate::disk::{Disk, DiskError, File};
 use crate::footer::Footer;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
-use crate::producers;
 use crate::segment::{Segment, SegmentEndState, Stage};
-use crate::watch::{GateGuard, yield_now};
+use crate::watch::{Gate, GateGuard, yield_now};
+use crate::{ReadError, producers};
 use millrace_model::{Compression, Frame, FrameFilter, Offset, Timestamp};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -44,6 +44,59 @@ pub(super) enum EarlyExit {
 impl From<DiskError> for EarlyExit {
     fn from(error: DiskError) -> Self {
         Self::Disk(error)
+    }
+}
+
+/// The means by which other tasks stop and limit a log's compaction.
+pub(super) struct CompactionControl {
+    /// Held during a pass.
+    gate: Rc<Gate>,
+    /// The number of tasks that want compaction to stop.
+    stop_requests: Cell<usize>,
+    /// See [`Log::retain_tombstones_from`].
+    tombstones_from: Cell<Offset>,
+}
+
+impl CompactionControl {
+    pub(super) fn new() -> Self {
+        Self {
+            gate: Rc::default(),
+            stop_requests: Cell::default(),
+            tombstones_from: Cell::new(Offset(u64::MAX)),
+        }
+    }
+
+    /// Makes a running pass end early, and prevents new ones until [`Self::resume`].
+    pub(super) fn suspend(&self) {
+        self.stop_requests.update(|it| it + 1);
+    }
+
+    pub(super) fn resume(&self) {
+        assert!(self.stop_requests.get() > 0, "a suspension ends once");
+        self.stop_requests.update(|it| it - 1);
+    }
+
+    /// See [`Log::stop_compaction`].
+    pub(super) async fn stop(&self) {
+        self.suspend();
+        drop(self.gate.enter().await);
+    }
+
+    /// Aborts any running compaction and blocks new ones while the result is held. Must be acquired
+    /// before any other gate.
+    pub(super) async fn exclude(&self) -> GateGuard {
+        self.suspend();
+        let guard = self.gate.enter().await;
+        self.resume();
+        guard
+    }
+
+    pub(super) fn retain_tombstones_from(&self, offset: Offset) {
+        self.tombstones_from.set(offset);
+    }
+
+    pub(super) const fn tombstones_from(&self) -> Offset {
+        self.tombstones_from.get()
     }
 }
 
@@ -78,11 +131,18 @@ impl<T> FrameProcessor<T> {
     }
 }
 
-impl<D: Disk> Log<D> {
-    /// Returns the urgency of compacting now, or `None` if no compaction is due. This is cheap.
-    #[must_use]
-    pub fn compaction_due(&self, now: Timestamp) -> Option<CompactionUrgency> {
-        let mut state = self.shared.state.borrow_mut();
+/// Compacts a log.
+pub(super) struct Compactor<'a, D: Disk> {
+    pub(super) log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> Compactor<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
+    pub(super) fn compaction_due(&self, now: Timestamp) -> Option<CompactionUrgency> {
+        let mut state = self.log.state_mut();
         if !state.settings.cleanup_policy.compacts() || self.may_compact(&state).is_err() {
             return None;
         }
@@ -92,28 +152,18 @@ impl<D: Disk> Log<D> {
         scope.is_due(&state.settings).then_some(scope.urgency)
     }
 
-    /// Runs one compaction pass. It builds a key map for as much of the dirty part as fits in
-    /// `memory` bytes, then rewrites every sealed segment up to that point so that only the latest
-    /// record per key remains. Appends and reads continue. Corrupt data or another change to the
-    /// log's segments ends the pass early.
-    ///
-    /// The future yields often and resumes whenever it is polled, so the caller controls its CPU
-    /// share. It must be driven to completion; use [`Log::stop_compaction`] to end it early.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the log remains valid and may be partly compacted.
-    pub async fn compact(
+    pub(super) async fn compact(
         &self,
         now: Timestamp,
         memory: usize,
     ) -> Result<CompactionResult, DiskError> {
-        let _guard = self.shared.compaction_gate.enter().await;
+        let _guard = self.log.compaction().gate.enter().await;
         let mut result = CompactionResult::default();
         match self.run_pass(now, memory, &mut result).await {
             Err(EarlyExit::Disk(error)) => return Err(error),
             Err(EarlyExit::Corrupt(base, position, reason)) => {
-                let (log, path) = (self.name(), self.path(base));
-                if self.mark_suspect(base) {
+                let (log, path) = (self.log.name(), self.log.path(base));
+                if self.log.mark_suspect(base) {
                     tracing::error!(%log, path = %path.display(), %position, reason, "stored data is damaged; compaction stops at this position");
                 }
                 result.found_corruption = true;
@@ -121,24 +171,6 @@ impl<D: Disk> Log<D> {
             Ok(()) | Err(EarlyExit::Interrupted) => {}
         }
         Ok(result)
-    }
-
-    /// Aborts any running compaction and prevents new ones, before the log is closed.
-    pub async fn stop_compaction(&self) {
-        self.shared
-            .stop_requests
-            .set(self.shared.stop_requests.get() + 1);
-        drop(self.shared.compaction_gate.enter().await);
-    }
-
-    /// Aborts any running compaction and blocks new ones while the result is held. Must be acquired
-    /// before any other gate.
-    pub(super) async fn without_compaction(&self) -> GateGuard {
-        let stop_requests = &self.shared.stop_requests;
-        stop_requests.set(stop_requests.get() + 1);
-        let guard = self.shared.compaction_gate.enter().await;
-        stop_requests.set(stop_requests.get() - 1);
-        guard
     }
 
     /// Returns when to check again whether compaction is due, if nothing else changes.
@@ -152,7 +184,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn may_compact(&self, state: &State<D>) -> Result<(), EarlyExit> {
-        let is_enabled = self.shared.stop_requests.get() == 0
+        let is_enabled = self.log.compaction().stop_requests.get() == 0
             && (!state.is_tiered() || is_planted(Planted::TieredCompactedLocally));
         match is_enabled && !state.health.is_latched() && state.health.truncation().is_none() {
             true => Ok(()),
@@ -167,7 +199,7 @@ impl<D: Disk> Log<D> {
         result: &mut CompactionResult,
     ) -> Result<(), EarlyExit> {
         let (scope, segments, expiry, delete_retention_ms) = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.log.state_mut();
             state.advance_clock(now);
             self.may_compact(&state)?;
             state.update_expiry();
@@ -191,7 +223,7 @@ impl<D: Disk> Log<D> {
         let last = sources.last().ok_or(EarlyExit::Interrupted)?;
         let end_state = self.read_end_state(last).await?;
         let producers = producers::decode(&end_state.producers).unwrap_or_default();
-        let tombstones_from = self.shared.tombstones_from.get();
+        let tombstones_from = self.log.compaction().tombstones_from();
         let record_filter = RecordFilter {
             key_map,
             covered_to,
@@ -204,7 +236,7 @@ impl<D: Disk> Log<D> {
             cleaner: FrameProcessor::new(FrameCleaner {
                 record_filter,
                 filter: FrameFilter::default(),
-                seed: self.shared.id.checksum_seed(),
+                seed: self.log.id().checksum_seed(),
                 aborted: Arc::clone(&aborted),
                 open_transactions: OpenTransactions::default(),
             }),
@@ -230,7 +262,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<AbortedTransactions, EarlyExit> {
         let start = segments.first().map_or(Offset::ZERO, |first| first.base);
         let end = segments.last().map_or(Offset::ZERO, |last| last.end);
-        match self.aborted_transactions(start..end).await {
+        match self.log.aborted_transactions(start..end).await {
             Ok(aborted) => Ok(AbortedTransactions::new(aborted)),
             Err(ReadError::Disk(error)) => Err(error.into()),
             Err(ReadError::Damaged { .. }) => {
@@ -288,8 +320,8 @@ impl<D: Disk> Log<D> {
             .expect("the processor was returned");
         let is_compressed = frame.batch().compression() != Compression::None;
         let result = if is_compressed && frame.len() > MAX_INLINE_COMPRESSED_LEN {
-            let (bytes, seed) = (frame.bytes().to_vec(), self.shared.id.checksum_seed());
-            let offloaded = self.shared.storage.disk.run_blocking(move || {
+            let (bytes, seed) = (frame.bytes().to_vec(), self.log.id().checksum_seed());
+            let offloaded = self.log.storage().disk.run_blocking(move || {
                 let frame =
                     Frame::check_stored(&bytes, seed).expect("the data is a copy of a valid frame");
                 let result = work(&mut processor, &frame);
@@ -307,7 +339,7 @@ impl<D: Disk> Log<D> {
         if is_compressed || frame_processor.bytes_since_yield >= BYTES_PER_STEP {
             frame_processor.bytes_since_yield = 0;
             yield_now().await;
-            self.may_compact(&self.shared.state.borrow())?;
+            self.may_compact(&self.log.state())?;
         }
         Ok(result)
     }
@@ -316,12 +348,12 @@ impl<D: Disk> Log<D> {
         &self,
         segment: &Segment,
     ) -> Result<SegmentCursor<D>, EarlyExit> {
-        let file = self.open_version(self.key_of(segment)).await?;
+        let file = self.log.open_version(self.log.key_of(segment)).await?;
         let file = file.ok_or(EarlyExit::Interrupted)?;
         Ok(SegmentCursor::new(
-            Rc::clone(&self.shared.storage),
+            Rc::clone(self.log.storage()),
             file,
-            self.shared.id.checksum_seed(),
+            self.log.id().checksum_seed(),
             segment,
         ))
     }
@@ -339,10 +371,10 @@ impl<D: Disk> Log<D> {
         else {
             panic!("only sealed segments are compacted");
         };
-        let file = self.open_version(self.key_of(segment)).await?;
+        let file = self.log.open_version(self.log.key_of(segment)).await?;
         let page = file.ok_or(EarlyExit::Interrupted)?;
         let page = page.read_at(footer_at.0, footer_len as usize).await?;
-        let (seed, base) = (self.shared.id.checksum_seed(), segment.base);
+        let (seed, base) = (self.log.id().checksum_seed(), segment.base);
         match Footer::decode(page.as_ref(), seed, base, segment.end) {
             Ok(footer) => Ok(SegmentEndState {
                 open_from: footer.index.transactions.open_from(),

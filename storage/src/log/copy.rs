@@ -4,7 +4,7 @@
 //! A [`Gap`] never covers a frame that a request with the same anchor would return.
 
 use super::Log;
-use super::salvage::{READ_LEN, frames_or};
+use super::salvage::{READ_LEN, Salvage, frames_or};
 use crate::disk::{Disk, DiskError};
 use crate::{ReadError, frames};
 use millrace_model::{Frame, FrameHeader, Gap, GapCause, LeaderEpoch, Offset};
@@ -25,18 +25,23 @@ pub struct CopyRequest {
 /// One or more consecutive frames, from the one that contains the first requested offset.
 pub type CopyResult = Result<Vec<u8>, Gap>;
 
-impl<D: Disk> Log<D> {
-    /// Reads the first requested frames, even from beyond damage.
-    ///
-    /// # Errors
-    /// A [`Gap`] if this log cannot read the first frame, or has another history.
-    pub async fn read_copy(&self, request: &CopyRequest) -> CopyResult {
+/// Serves another replica's [`CopyRequest`].
+pub(super) struct CopyReader<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> CopyReader<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
+    pub(super) async fn read_copy(&self, request: &CopyRequest) -> CopyResult {
         let Range { start, end } = request.offsets;
-        if let Some(lost) = self.lost_range_at(start) {
+        if let Some(lost) = self.log.lost_range_at(start) {
             return Err(GapCause::Missing.until(lost.to));
         }
         let failed = |error: DiskError| {
-            tracing::warn!(log = %self.name(), %start, %error, "cannot read records for another replica");
+            tracing::warn!(log = %self.log.name(), %start, %error, "cannot read records for another replica");
             GapCause::DiskError.until(end)
         };
         let mut gap = match self.read_matching(request).await {
@@ -44,14 +49,26 @@ impl<D: Disk> Log<D> {
             Ok(Err(gap)) => gap,
             Err(error) => failed(error),
         };
-        if gap.cause == GapCause::Missing && !self.has_damage() && start < self.ack_end() {
+        if gap.cause == GapCause::Missing && !self.log.has_damage() && start < self.log.ack_end() {
             gap.cause = GapCause::Mismatch;
         }
         // Each read covers only one of the places in which frames are stored.
-        let mut boundaries = self.segment_files().await.map_err(failed)?;
-        boundaries.extend([self.ends().stored, self.written_end(), self.ack_end()]);
-        if self.is_partly_recovered() {
-            boundaries.extend(self.journal_runs().iter().map(|(offsets, _)| offsets.start));
+        let mut boundaries = Salvage::new(self.log)
+            .segment_files()
+            .await
+            .map_err(failed)?;
+        boundaries.extend([
+            self.log.ends().stored,
+            self.log.written_end(),
+            self.log.ack_end(),
+        ]);
+        if self.log.is_partly_recovered() {
+            boundaries.extend(
+                Salvage::new(self.log)
+                    .journal_runs()
+                    .iter()
+                    .map(|(offsets, _)| offsets.start),
+            );
         }
         boundaries.retain(|it| *it > start);
         gap.end = boundaries.into_iter().fold(gap.end, Offset::min);
@@ -60,12 +77,12 @@ impl<D: Disk> Log<D> {
 
     async fn read_matching(&self, request: &CopyRequest) -> Result<CopyResult, DiskError> {
         let Range { start, end } = request.offsets;
-        let end = end.min(self.shared.state.borrow().lost.next_boundary(start));
+        let end = end.min(self.log.state().lost.next_boundary(start));
         let copy = self.read_intact(start..end, request).await?;
         let (Ok(frames), Some((anchor, epoch))) = (&copy, request.anchor) else {
             return Ok(copy);
         };
-        let anchor_epoch = match self.epoch_at(anchor) {
+        let anchor_epoch = match self.log.epoch_at(anchor) {
             _ if self.first_epoch(frames) == Some(epoch) => return Ok(copy),
             Some(local_epoch) => Ok(Some(local_epoch)),
             None => {
@@ -90,26 +107,35 @@ impl<D: Disk> Log<D> {
         offsets: Range<Offset>,
         request: &CopyRequest,
     ) -> Result<CopyResult, DiskError> {
-        let end = self.ack_end();
-        if self.is_partly_recovered() && offsets.start >= end {
-            return match self.read_from_file(offsets.clone()).await? {
+        let end = self.log.ack_end();
+        if self.log.is_partly_recovered() && offsets.start >= end {
+            return match Salvage::new(self.log)
+                .read_from_file(offsets.clone())
+                .await?
+            {
                 Ok(copy) => Ok(Ok(copy)),
                 Err(gap) => self.read_from_journal(offsets, gap).await,
             };
         }
-        if self.has_damage() && offsets.start < self.written_end() {
-            return self.read_from_file(offsets).await;
+        if self.log.has_damage() && offsets.start < self.log.written_end() {
+            return Salvage::new(self.log).read_from_file(offsets).await;
         }
         let runs = match request.anchor {
-            Some(_) => self.read_for_replica(offsets.start, READ_LEN, end).await,
-            None => self.read_uncached(offsets.start, READ_LEN, end).await,
+            Some(_) => {
+                self.log
+                    .read_for_replica(offsets.start, READ_LEN, end)
+                    .await
+            }
+            None => self.log.read_uncached(offsets.start, READ_LEN, end).await,
         };
         let runs = match runs {
             Err(ReadError::Disk(error)) => return Err(error),
-            Err(ReadError::Damaged { .. }) => return self.read_from_file(offsets).await,
+            Err(ReadError::Damaged { .. }) => {
+                return Salvage::new(self.log).read_from_file(offsets).await;
+            }
             runs => runs.unwrap_or_default(),
         };
-        let seed = self.shared.id.checksum_seed();
+        let seed = self.log.id().checksum_seed();
         let is_in_range =
             |it: &&[u8]| FrameHeader::parse(it, seed).is_ok_and(|it| it.base_offset < offsets.end);
         let all_frames = runs
@@ -126,7 +152,9 @@ impl<D: Disk> Log<D> {
         mut gap: Gap,
     ) -> Result<CopyResult, DiskError> {
         let (mut next, mut copy) = (offsets.start, Vec::new());
-        let journaled = self.journaled_frames(offsets, READ_LEN).await?;
+        let journaled = Salvage::new(self.log)
+            .journaled_frames(offsets, READ_LEN)
+            .await?;
         if journaled.unreadable.iter().any(|it| it.contains(&next)) {
             gap.cause = GapCause::Unreadable;
         }
@@ -142,14 +170,14 @@ impl<D: Disk> Log<D> {
     }
 
     fn first_epoch(&self, frames: &[u8]) -> Option<LeaderEpoch> {
-        let header = FrameHeader::parse(frames, self.shared.id.checksum_seed());
+        let header = FrameHeader::parse(frames, self.log.id().checksum_seed());
         header.ok().map(|it| it.leader_epoch)
     }
 
     /// Returns the end offset of the valid frames at the start of a copy that have the same epoch.
     pub(super) fn end_of_first_epoch(&self, copy: &[u8]) -> Option<Offset> {
         let epoch = self.first_epoch(copy)?;
-        let frames = Frame::iter_stored(copy, self.shared.id.checksum_seed());
+        let frames = Frame::iter_stored(copy, self.log.id().checksum_seed());
         let last = frames
             .take_while(|it| it.header().leader_epoch == epoch)
             .last()?;

@@ -3,14 +3,14 @@
 //! **Invariant:** the local start is durable before a segment is removed, even on a full disk.
 
 use super::maintain::MaintenanceScope;
+use super::retention::Retention;
 use super::{Log, MaintenanceReport};
-use crate::LayoutFeature;
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
 use crate::planted::{Planted, is_planted};
 use crate::retention::{self, ExpiredSegments};
 use crate::segment::Segment;
 use crate::start_file::{StartFile, StoredTier};
-use crate::{ChangeError, Storage};
+use crate::{ChangeError, LayoutFeature, Storage};
 use millrace_model::{Offset, Timestamp};
 
 /// A disk that is short of space seals active segments from this size on, so that they can be
@@ -45,31 +45,33 @@ impl<D: Disk> Storage<D> {
     }
 }
 
-impl<D: Disk> Log<D> {
-    /// Like [`Log::maintain`], and evicts all uploaded segments regardless of `local.retention.*`.
-    pub async fn evict_uploaded(&self, now: Timestamp) -> MaintenanceReport {
-        self.maintain_with(now, MaintenanceScope::Eviction).await
+/// Removes the local segments that the bucket has.
+pub(super) struct Eviction<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> Eviction<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
     }
 
-    /// Makes the last [`Log::set_eviction_suspended`] durable without waiting for maintenance.
-    ///
-    /// # Errors
-    /// [`ChangeError`] if the log is read-only or the disk failed.
-    pub async fn persist_eviction_suspension(&self) -> Result<(), ChangeError> {
-        let _guard = self.shared.changes_gate.enter().await;
-        self.check_writable()?;
-        self.shared
-            .storage
-            .upgrade_layout(LayoutFeature::of_tiered_log(self.is_eviction_suspended()))
+    pub(super) async fn persist_eviction_suspension(&self) -> Result<(), ChangeError> {
+        let _guard = self.log.changes_gate().enter().await;
+        self.log.check_writable()?;
+        self.log
+            .storage()
+            .upgrade_layout(LayoutFeature::of_tiered_log(
+                self.log.is_eviction_suspended(),
+            ))
             .await?;
-        self.advance_starts(self.log_start(), 0).await?;
+        self.advance_starts(self.log.log_start(), 0).await?;
         Ok(())
     }
 
     /// Returns the segments that maintenance with this scope evicts.
     pub(super) fn evictable(&self, scope: MaintenanceScope) -> ExpiredSegments {
-        let end = self.evictable_end();
-        let state = self.shared.state.borrow();
+        let end = self.log.evictable_end();
+        let state = self.log.state();
         let (keep_ms, keep_bytes) = (
             state.settings.local_retention_limit_ms(),
             state.settings.local_retention_limit_bytes(),
@@ -106,7 +108,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns when the oldest segment reaches `local.retention.ms`, if it is uploaded.
     pub(super) fn eviction_due(&self) -> Option<Timestamp> {
-        let (state, end) = (self.shared.state.borrow(), self.evictable_end());
+        let (state, end) = (self.log.state(), self.log.evictable_end());
         let (oldest, origin) = state
             .aged_segments()
             .next()
@@ -127,7 +129,7 @@ impl<D: Disk> Log<D> {
         report: &mut MaintenanceReport,
     ) {
         {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.log.state_mut();
             if state.is_removal_postponed() {
                 return;
             }
@@ -139,14 +141,14 @@ impl<D: Disk> Log<D> {
                 return;
             }
         }
-        let _guard = self.shared.changes_gate.enter().await;
-        if self.check_writable().is_err() {
+        let _guard = self.log.changes_gate().enter().await;
+        if self.log.check_writable().is_err() {
             return;
         }
-        let start = self.tier().start.min(self.retained_from());
-        let start = start.min(self.in_log_end()).max(self.log_start());
+        let start = self.log.tier().start.min(self.log.retained_from());
+        let start = start.min(self.log.in_log_end()).max(self.log.log_start());
         let expired_count = {
-            let state = self.shared.state.borrow();
+            let state = self.log.state();
             let properties = state
                 .aged_segments()
                 .map(|(it, origin)| it.retention_properties(origin));
@@ -159,8 +161,8 @@ impl<D: Disk> Log<D> {
         {
             Ok(evicted) => report.evicted = evicted,
             Err(error) => {
-                tracing::warn!(log = %self.name(), %error, "could not evict uploaded segments");
-                let mut state = self.shared.state.borrow_mut();
+                tracing::warn!(log = %self.log.name(), %error, "could not evict uploaded segments");
+                let mut state = self.log.state_mut();
                 state.tiering.set_changed(true);
                 state.postpone_removal();
             }
@@ -171,8 +173,8 @@ impl<D: Disk> Log<D> {
     /// which the compacted objects replace the local records.
     fn take_confirmed(&self, scope: MaintenanceScope) -> (usize, Offset) {
         let due = self.evictable(scope).segments;
-        let stale = self.stale_end();
-        let state = &mut *self.shared.state.borrow_mut();
+        let stale = self.log.stale_end();
+        let state = &mut *self.log.state_mut();
         let ends = state.segments.range(..due).map(|segment| segment.end);
         let due_end = ends.clone().fold(stale, Offset::max);
         let Some(confirmed) = state.tiering.take_confirmed(due_end) else {
@@ -202,9 +204,9 @@ impl<D: Disk> Log<D> {
     ) -> Result<usize, DiskError> {
         let mut file = self.start_file_without(log_start, local_start, count);
         if count > 0 {
-            self.remove_merged().await?;
-            file.deleted = Some(self.state_after(count - 1).await?);
-        } else if file == self.shared.state.borrow().start_file() {
+            self.log.remove_merged().await?;
+            file.deleted = Some(Retention::new(self.log).state_after(count - 1).await?);
+        } else if file == self.log.state().start_file() {
             return Ok(0);
         }
         match self.store_starts(file).await {
@@ -217,7 +219,7 @@ impl<D: Disk> Log<D> {
             stored => stored?,
         }
         if count > 0 {
-            self.recycle_oldest(count).await?;
+            Retention::new(self.log).recycle_oldest(count).await?;
         }
         Ok(count)
     }
@@ -229,7 +231,7 @@ impl<D: Disk> Log<D> {
         local_start: Offset,
         count: usize,
     ) -> StartFile {
-        let (state, head) = (self.shared.state.borrow(), self.tier());
+        let (state, head) = (self.log.state(), self.log.tier());
         let removed = state.segments.range(..count).map(|segment| segment.end);
         let local_start = state.local_start().max(log_start).max(local_start);
         StartFile {
@@ -237,24 +239,24 @@ impl<D: Disk> Log<D> {
             tier: Some(StoredTier {
                 head,
                 evicted_to: removed.fold(local_start, Offset::max),
-                precompacted_end: self.precompacted_end(),
-                is_suspended: self.is_eviction_suspended(),
+                precompacted_end: self.log.precompacted_end(),
+                is_suspended: self.log.is_eviction_suspended(),
             }),
             ..state.start_file()
         }
     }
 
     async fn release_reserve(&self) -> Result<(), DiskError> {
-        let (disk, root) = (&self.shared.storage.disk, &self.shared.storage.root);
+        let (disk, root) = (&self.log.storage().disk, &self.log.storage().root);
         disk.remove_file(&root.join(RESERVE_FILE)).await?;
         disk.sync_dir(root).await
     }
 
     /// Writes the log-start file, in place if the disk is full, and then publishes its starts.
     async fn store_starts(&self, mut file: StartFile) -> Result<(), DiskError> {
-        let (storage, dir) = (&self.shared.storage, &self.shared.dir);
-        let seed = self.shared.id.checksum_seed();
-        let stored = self.shared.state.borrow().tiering.stored();
+        let (storage, dir) = (self.log.storage(), self.log.dir());
+        let seed = self.log.id().checksum_seed();
+        let stored = self.log.state().tiering.stored();
         let is_stored = stored.is_some();
         if let Some(tier) = file.tier.as_mut().filter(|it| it.is_suspended)
             && let Err(error) = storage
@@ -262,7 +264,7 @@ impl<D: Disk> Log<D> {
                 .await
         {
             // Retention must still free a full disk. A later maintenance stores the suspension.
-            tracing::warn!(log = %self.name(), %error, "could not record that eviction is suspended");
+            tracing::warn!(log = %self.log.name(), %error, "could not record that eviction is suspended");
             tier.is_suspended = stored.is_some_and(|it| it.is_suspended);
         }
         let mut replaced = storage.replace_start_file(dir, seed, &file).await;
@@ -278,7 +280,7 @@ impl<D: Disk> Log<D> {
             storage.disk.sync_dir(dir).await?;
         }
         {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.log.state_mut();
             state
                 .epochs
                 .truncate_start(match is_planted(Planted::EpochsCutAtLocalStart) {
@@ -289,7 +291,7 @@ impl<D: Disk> Log<D> {
             state.deleted = file.deleted;
             state.tiering.on_stored(file.tier);
         }
-        self.shared.watch.notify();
+        self.log.notify();
         Ok(())
     }
 }

@@ -65,22 +65,25 @@ impl<D: Disk> Shared<D> {
     }
 }
 
-impl<D: Disk> Log<D> {
-    /// Enables the log to [join](Log::join_journal) its storage's journal, which normally needs no
-    /// I/O. Does nothing if there is no journal or the log is already enabled.
-    ///
-    /// # Errors
-    /// [`ChangeError`] if the log is read-only or the disk failed. The log continues without the
-    /// journal.
-    pub async fn use_journal(&self) -> Result<(), ChangeError> {
-        let _guard = self.shared.changes_gate.enter().await;
-        self.check_writable()?;
-        let storage = &self.shared.storage;
+/// Chooses and records a log's generation.
+pub(super) struct Generations<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> Generations<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
+    pub(super) async fn use_journal(&self) -> Result<(), ChangeError> {
+        let _guard = self.log.changes_gate().enter().await;
+        self.log.check_writable()?;
+        let storage = self.log.storage();
         if storage.journal().is_none() {
             return Ok(());
         }
         let (generation, is_member, has_lost_generation) = {
-            let state = self.shared.state.borrow();
+            let state = self.log.state();
             let is_member = state.journal.is_member();
             let is_lost =
                 state.journal.has_lost_generation() || has_unreadable_start(state.set_aside.kept());
@@ -89,7 +92,7 @@ impl<D: Disk> Log<D> {
         if is_member {
             return Ok(());
         }
-        let is_ambiguous = has_lost_generation || storage.may_have_initial_runs(self.shared.id);
+        let is_ambiguous = has_lost_generation || storage.may_have_initial_runs(self.log.id());
         if generation == 0 && is_ambiguous {
             return Ok(self.begin_generation(random_generation()).await?);
         }
@@ -98,14 +101,15 @@ impl<D: Disk> Log<D> {
                 .upgrade_layout(LayoutFeature::InitialGeneration)
                 .await?;
         }
-        self.enter_generation(generation.max(INITIAL_GENERATION));
+        self.log
+            .enter_generation(generation.max(INITIAL_GENERATION));
         Ok(())
     }
 
     /// Returns the generation that starts with a truncation. It becomes durable with the intent,
     /// and invalidates the log's runs in any journal.
     pub(super) fn next_generation(&self) -> u32 {
-        match self.generation() {
+        match self.log.generation() {
             generation if is_planted(Planted::JournalOutlivesTruncation) => generation,
             ..=INITIAL_GENERATION | u32::MAX => random_generation(),
             generation => generation + 1,
@@ -115,7 +119,7 @@ impl<D: Disk> Log<D> {
     /// Flushes the log so that the journal is no longer needed, then starts a new generation. The
     /// caller must hold the device gate.
     pub(super) async fn begin_next_generation(&self) -> Result<(), DiskError> {
-        self.write_all().await?;
+        self.log.write_all().await?;
         self.begin_generation(self.next_generation()).await
     }
 
@@ -125,18 +129,18 @@ impl<D: Disk> Log<D> {
         &self,
         declared_start: Option<Offset>,
     ) -> Result<(), DiskError> {
-        let (storage, id) = (&self.shared.storage, self.shared.id);
-        let journal = storage.journal().filter(|_| self.generation() == 0);
+        let (storage, id) = (self.log.storage(), self.log.id());
+        let journal = storage.journal().filter(|_| self.log.generation() == 0);
         let Some(generation) = journal.and_then(|it| it.last_generation(id)) else {
             return Ok(());
         };
         tracing::warn!(log = %id, "{START_FILE} is missing or damaged; replaying the log's latest journal records");
-        let mut file = self.shared.state.borrow().start_file();
+        let mut file = self.log.state().start_file();
         (file.generation, file.log_start) = (generation, declared_start.unwrap_or(file.log_start));
         storage
-            .replace_start_file(&self.shared.dir, id.checksum_seed(), &file)
+            .replace_start_file(self.log.dir(), id.checksum_seed(), &file)
             .await?;
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.log.state_mut();
         state.journal.reload(generation, false);
         Ok(())
     }
@@ -146,13 +150,13 @@ impl<D: Disk> Log<D> {
     async fn begin_generation(&self, generation: u32) -> Result<(), DiskError> {
         let file = StartFile {
             generation,
-            ..self.shared.state.borrow().start_file()
+            ..self.log.state().start_file()
         };
-        let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
+        let (storage, seed) = (self.log.storage(), self.log.id().checksum_seed());
         storage
-            .replace_start_file(&self.shared.dir, seed, &file)
+            .replace_start_file(self.log.dir(), seed, &file)
             .await?;
-        self.enter_generation(generation);
+        self.log.enter_generation(generation);
         Ok(())
     }
 }

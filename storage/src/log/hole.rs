@@ -11,49 +11,50 @@ use crate::files::AccessMode;
 use crate::frames::Run;
 use millrace_model::{Offset, WriteHeader};
 
-impl<D: Disk> Log<D> {
-    /// Writes the journal's frames after the gap into the log's files. Returns `false` if the log
-    /// has other damage instead.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the operation can be repeated the next time the log is opened with the
-    /// journal.
-    pub(crate) async fn preserve_gap(&self) -> Result<bool, DiskError> {
-        let _guard = self.shared.device_gate.enter().await;
+/// Writes the journal's frames after a gap to the log's files.
+pub(super) struct GapWriter<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> GapWriter<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
+    pub(super) async fn preserve_gap(&self) -> Result<bool, DiskError> {
+        let _guard = self.log.device_gate().enter().await;
         let latch = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.log.state_mut();
             if !state.health.has_gap() {
                 return Ok(false);
             }
             state.health.begin_gap_write()
         };
         let written = self.write_after_gap().await;
-        self.shared.state.borrow_mut().health.end_gap_write(latch);
+        self.log.state_mut().health.end_gap_write(latch);
         written.map(|()| true)
     }
 
     async fn write_after_gap(&self) -> Result<(), DiskError> {
-        self.write_all().await?;
+        self.log.write_all().await?;
         let bytes = self.encode_after_gap().await?;
-        let position = self.shared.state.borrow().appender.written().clone();
-        let has_file = self
-            .shared
-            .state
-            .borrow()
-            .segments
-            .has_file(position.segment);
+        let position = self.log.state().appender.written().clone();
+        let has_file = self.log.state().segments.has_file(position.segment);
         if !has_file {
             let mode = OpenMode::CreateNew(Durability::OnSync);
-            let disk = &self.shared.storage.disk;
-            match disk.open(&self.path(position.segment), mode).await {
+            let disk = &self.log.storage().disk;
+            match disk.open(&self.log.path(position.segment), mode).await {
                 Err(error) if error.source.kind() != std::io::ErrorKind::AlreadyExists => {
                     return Err(error);
                 }
-                _ => disk.sync_dir(&self.shared.dir).await?,
+                _ => disk.sync_dir(self.log.dir()).await?,
             }
         }
-        let file = self.file(position.segment, AccessMode::WriteOnSync).await?;
-        let page = self.shared.storage.page_of(&bytes);
+        let file = self
+            .log
+            .file(position.segment, AccessMode::WriteOnSync)
+            .await?;
+        let page = self.log.storage().page_of(&bytes);
         file.write_at(&page, position.position.block_ceil().0)
             .await?;
         file.sync().await
@@ -62,17 +63,17 @@ impl<D: Disk> Log<D> {
     /// Builds the block-aligned bytes to write after the log's end.
     async fn encode_after_gap(&self) -> Result<Vec<u8>, DiskError> {
         let (seed, header_state, mut next) = {
-            let state = self.shared.state.borrow();
+            let state = self.log.state();
             (
                 state.seed,
                 state.header_state(),
                 state.appender.written().offset,
             )
         };
-        let journal = self.shared.storage.journal();
+        let journal = self.log.storage().journal();
         let journal = journal.expect("a hole implies that the log has a journal");
         let mut bytes: Vec<u8> = Vec::new();
-        for located_run in journal.runs_of(self.shared.id, self.generation()) {
+        for located_run in journal.runs_of(self.log.id(), self.log.generation()) {
             let (page, range) = journal.read(&located_run.frames).await?;
             let full_run = Run {
                 range,

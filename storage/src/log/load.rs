@@ -2,6 +2,8 @@
 //! validated once, during the load.
 
 use super::Log;
+use super::producer_history::ProducerHistory;
+use super::state::State;
 use super::unreadable::PartialRead;
 use crate::cache::{BlockKey, LoadOrWait, Stretch};
 use crate::disk::Disk;
@@ -17,8 +19,6 @@ use millrace_model::{FRAME_ALIGN, Offset};
 use std::cell::Cell;
 use std::fmt::Display;
 use std::rc::Rc;
-
-use super::state::State;
 
 /// The maximum size of one read, unless a single block is larger. Two or three such reads saturate
 /// a device, and many readers still fit in the cache.
@@ -396,7 +396,9 @@ impl<D: Disk> Log<D> {
         match position < data_end && scanned.scanner.expected() < end {
             true => Err(self.damage_error(base, position, &scanned.stop)),
             false if has_markers => {
-                let transactions = self.scan_transactions(segment).await?;
+                let transactions = ProducerHistory::new(self)
+                    .scan_transactions(segment)
+                    .await?;
                 Ok(transactions.map(|transactions| index.with_transactions(transactions)))
             }
             false => {

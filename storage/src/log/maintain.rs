@@ -4,7 +4,10 @@
 //! The broker decides when retention runs ([`Log::maintain`]). Everything else runs when it is due
 //! ([`Log::maintain_due`]).
 
+use super::compact::Compactor;
+use super::evict::Eviction;
 use super::last_block::LastBlock;
+use super::retention::Retention;
 use super::{Log, MaintenanceReport};
 use crate::disk::{Disk, DiskError};
 use crate::segment::{Segment, Stage, is_in_future};
@@ -30,19 +33,14 @@ pub(super) enum MaintenanceScope {
     Eviction,
 }
 
-impl<D: Disk> Log<D> {
-    /// Does the work of [`Log::maintain_due`], and deletes segments that exceed the time or size
-    /// retention limits.
-    pub async fn maintain(&self, now: Timestamp) -> MaintenanceReport {
-        self.maintain_with(now, MaintenanceScope::Retention).await
-    }
+/// Runs a log's periodic work.
+pub(super) struct Maintenance<'a, D: Disk> {
+    log: &'a Log<D>,
+}
 
-    /// Does the work that is due at `now`: flushes cached writes, seals a segment that is too old,
-    /// deletes data below the log start offset, releases an idle log's memory, and retries after a
-    /// full disk. This is cheap when nothing is due, and does not block appends.
-    /// Frames that arrive meanwhile may need a writer; see [`Log::needs_writer`].
-    pub async fn maintain_due(&self, now: Timestamp) -> MaintenanceReport {
-        self.maintain_with(now, MaintenanceScope::Due).await
+impl<'a, D: Disk> Maintenance<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
     }
 
     pub(super) async fn maintain_with(
@@ -52,7 +50,7 @@ impl<D: Disk> Log<D> {
     ) -> MaintenanceReport {
         let mut report = MaintenanceReport::default();
         {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.log.state_mut();
             state.advance_clock(now);
             state.update_expiry();
             state.expire_producers();
@@ -60,30 +58,31 @@ impl<D: Disk> Log<D> {
                 state.health.clear_full();
             }
         }
-        if self.check_writable().is_err() {
+        if self.log.check_writable().is_err() {
             return report;
         }
         if let Err(error) = self.maintain_files(scope, &mut report).await {
-            self.on_error(&error);
+            self.log.on_error(&error);
         }
-        self.remove_expired(scope, &mut report).await;
-        self.maintain_tiers(scope, &mut report).await;
+        Retention::new(self.log)
+            .remove_expired(scope, &mut report)
+            .await;
+        Eviction::new(self.log)
+            .maintain_tiers(scope, &mut report)
+            .await;
         if self.is_idle() {
             // A failure latches the log and is reported there.
-            let _ = self.confirm_last_write().await;
+            let _ = self.log.confirm_last_write().await;
         }
         // Check again, because the log may have been used during the await.
         if self.is_idle() {
-            report.released = self.release();
+            report.released = self.log.release();
         }
         report
     }
 
-    /// Returns when [`Log::maintain_due`] next has time-based work or [`Log::compaction_due`] may
-    /// change, if nothing else happens. Returns `None` while the log is idle or read-only.
-    #[must_use]
-    pub fn next_deadline(&self) -> Option<Timestamp> {
-        let state = self.shared.state.borrow();
+    pub(super) fn next_deadline(&self) -> Option<Timestamp> {
+        let state = self.log.state();
         if state.health.is_latched() {
             return state.retry_at();
         }
@@ -109,7 +108,7 @@ impl<D: Disk> Log<D> {
             .activity
             .in_use_since()
             .map(|since| after(since, IDLE_AFTER_MS));
-        let compact_at = self.next_compaction_check(&state);
+        let compact_at = Compactor::new(self.log).next_compaction_check(&state);
         let is_finite = |at: &Timestamp| at.0 < i64::MAX;
         [flush_at, seal_at, immediate, release, compact_at]
             .into_iter()
@@ -126,43 +125,48 @@ impl<D: Disk> Log<D> {
         if self.is_device_work_due(scope)
             && let Some(guard) = self.enter_unless_saturated().await
         {
-            if !self.may_delay_write() || self.is_seal_due(scope) {
-                self.drain_up_to(self.write_limit(), LastBlock::Write).await;
+            if !self.log.may_delay_write() || self.is_seal_due(scope) {
+                self.log
+                    .drain_up_to(self.write_limit(), LastBlock::Write)
+                    .await;
             } else if self.is_flush_due() {
-                self.drain_accepted(LastBlock::MayDefer).await;
+                self.log.drain_accepted(LastBlock::MayDefer).await;
             }
-            if self.latch_reason().is_none() {
+            if self.log.latch_reason().is_none() {
                 self.flush_if_due(report).await?;
                 self.seal_if_due(scope, report).await?;
             }
-            if !self.may_delay_write() {
-                self.drain_up_to(self.write_limit(), LastBlock::Write).await;
+            if !self.log.may_delay_write() {
+                self.log
+                    .drain_up_to(self.write_limit(), LastBlock::Write)
+                    .await;
             }
             drop(guard);
-            if self.needs_writer() {
-                self.shared.watch.notify();
+            if self.log.needs_writer() {
+                self.log.notify();
             }
         }
         Ok(())
     }
 
     fn write_limit(&self) -> usize {
-        self.shared.state.borrow().appender.pending_writes() + MAX_EXTRA_WRITES
+        self.log.state().appender.pending_writes() + MAX_EXTRA_WRITES
     }
 
     /// Takes the device gate, unless a writer keeps it. Such a log flushes and rolls as it writes.
     async fn enter_unless_saturated(&self) -> Option<GateGuard> {
-        let (mut end, mut writes_left) = (self.written_end(), self.write_limit());
-        self.enter_unless(|| {
-            let before = std::mem::replace(&mut end, self.written_end());
-            writes_left -= usize::from(before != end);
-            writes_left == 0
-        })
-        .await
+        let (mut end, mut writes_left) = (self.log.written_end(), self.write_limit());
+        self.log
+            .enter_unless(|| {
+                let before = std::mem::replace(&mut end, self.log.written_end());
+                writes_left -= usize::from(before != end);
+                writes_left == 0
+            })
+            .await
     }
 
     fn is_device_work_due(&self, scope: MaintenanceScope) -> bool {
-        let state = self.shared.state.borrow();
+        let state = self.log.state();
         let retry = !state.health.is_latched()
             && state.health.needs_repair()
             && state.appender.has_pending();
@@ -171,7 +175,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn is_flush_due(&self) -> bool {
-        let state = self.shared.state.borrow();
+        let state = self.log.state();
         let flush_ms = i64::try_from(state.settings.flush_ms).unwrap_or(i64::MAX);
         let since = state
             .unsynced
@@ -182,7 +186,7 @@ impl<D: Disk> Log<D> {
 
     async fn flush_if_due(&self, report: &mut MaintenanceReport) -> Result<(), DiskError> {
         if self.is_flush_due() {
-            self.sync_due().await?;
+            self.log.sync_due().await?;
             report.flushed = true;
         }
         Ok(())
@@ -190,13 +194,15 @@ impl<D: Disk> Log<D> {
 
     fn is_seal_due(&self, scope: MaintenanceScope) -> bool {
         let is_aged = {
-            let state = self.shared.state.borrow();
+            let state = self.log.state();
             let open = |s: &&Segment| matches!(s.stage, Stage::Open) && s.end > s.base;
             let last = state.segments.back().filter(open);
             last.map(|last| state.is_aged(last))
         };
         is_aged.is_some_and(|is_aged| {
-            is_aged || self.removable(scope).seal_last || self.evictable(scope).seal_last
+            is_aged
+                || Retention::new(self.log).removable(scope).seal_last
+                || Eviction::new(self.log).evictable(scope).seal_last
         })
     }
 
@@ -206,13 +212,13 @@ impl<D: Disk> Log<D> {
         scope: MaintenanceScope,
         report: &mut MaintenanceReport,
     ) -> Result<(), DiskError> {
-        if !self.is_seal_due(scope) || self.shared.state.borrow().appender.has_pending() {
+        if !self.is_seal_due(scope) || self.log.state().appender.has_pending() {
             return Ok(());
         }
-        self.sync_written().await?;
+        self.log.sync_written().await?;
         // A frame may have been accepted during the sync.
         let base = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.log.state_mut();
             if state.appender.has_pending() {
                 return Ok(());
             }
@@ -220,32 +226,15 @@ impl<D: Disk> Log<D> {
             state.segments.back().map(|last| last.base)
         };
         if let Some(base) = base {
-            self.seal(base).await?;
+            self.log.seal(base).await?;
             report.sealed += 1;
         }
         Ok(())
     }
 
-    /// Releases the resources that only an active log needs.
-    fn release(&self) -> usize {
-        let mut state = self.shared.state.borrow_mut();
-        let released = state.segments.release_indexes();
-        state.activity.on_released();
-        drop(state);
-        self.shared
-            .storage
-            .files
-            .close_log(self.shared.number.get());
-        // If memory is plentiful, keep the recent pages for readers that may still want them.
-        match self.shared.storage.tails.is_grown() {
-            true => released,
-            false => released + self.shared.tail.borrow_mut().release(),
-        }
-    }
-
     /// Whether the log has been unused for [`IDLE_AFTER_MS`].
     fn is_idle(&self) -> bool {
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.log.state_mut();
         let clock = state.clock;
         state.activity.date_reads(clock);
         state.activity.in_use_since().is_some_and(|since| {

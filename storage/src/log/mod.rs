@@ -1,51 +1,45 @@
 //! A partition's log: the I/O layer that executes the state machines' decisions on a disk.
 //!
-//! | file | purpose |
-//! | --- | --- |
-//! | `state` | synchronous state changes and cursors |
-//! | `producer_input` | a producer's input |
-//! | `write` | the writer: one write in flight, group commit, failure handling |
-//! | `cached` | delays the writes of a log with `write.caching` |
-//! | `prepare` | zeroes or reserves space ahead of the writes, concurrently |
-//! | `seal` | seals one segment and starts the next |
-//! | `read` | reads from the tail cache, the read cache and the files |
-//! | `handles` | segment files and their cache keys |
-//! | `load` | loads indexes and stretches of blocks |
-//! | `cursors` | reads part of a block for a reader with a small limit |
-//! | `read_ahead` | read-ahead |
-//! | `backlog` | estimates the size and cost of a read |
-//! | `remote` | serves frames that were read from an object store |
-//! | `recover` | opens a log and detects torn writes and damage |
-//! | `repair` | truncates files and rebuilds footers |
-//! | `maintain` | log start offset, retention, flushes, idle memory |
-//! | `tiers` | the local start, and what the log knows of the bucket |
-//! | `evict` | removes segments that are in the bucket |
-//! | `compact` | one compaction pass |
-//! | `replace` | replaces old segments with a compacted one |
-//! | `walk` | reads a whole segment sequentially |
-//! | `truncate` | truncates the log or empties it |
-//! | `relocate` | moves the log to another data directory |
-//! | `scrub` | validates stored blocks |
-//! | `rebuild` | replaces damaged frames with those of other replicas |
-//! | `segment_builder` | writes the new file of such a segment |
-//! | `salvage` | reads the intact frames of a log that may be damaged |
-//! | `copy` | supplies frames for another replica's repair |
-//! | `damage` | skips or truncates damage |
-//! | `misplaced` | finds files that are in the wrong folder or under the wrong name |
-//! | `removal` | removes bytes for recovery and truncations, and keeps them unless they are not needed |
-//! | `set_aside` | keeps the records that a truncation removes |
-//! | `transactions` | transactional appends, markers, the last stable offset |
-//! | `journal` | hands frames to the shard's journal and replays them |
-//! | `hole` | preserves journal records that follow missing ones |
-//! | `replica` | appends a leader's frames and starts epochs |
+//! # The core
+//!
+//! | step | start at | purpose | supporting files |
+//! | --- | --- | --- | --- |
+//! | [`append`] | [`Log::append_batch`] | copies a batch into the append buffer and assigns its offset, without I/O | `state/append`, `producer_input`, `transactions`, `replica` |
+//! | [`mod@write`] | [`Log::write_pending`] | writes the buffers, one write at a time, and advances [`Log::ack_end`] | `journal`, `cached`, `last_block`, `prepare`, `seal` |
+//! | [`read`] | [`Log::read`] | reads from the buffers, the caches and the files | `load`, `cursors`, `read_ahead`, `backlog`, `handles`, `remote` |
+//!
+//! [`state`] has everything that changes synchronously, [`open`] has the log's lifecycle, and
+//! [`condition`] reports its problems. [`tiers`] has the local start.
+//!
+//! # The services
+//!
+//! All other work has a type of its own, which uses the core through [`access`]. The public entry
+//! points are in [`services`].
+//!
+//! | files | types | purpose |
+//! | --- | --- | --- |
+//! | `recover`, `misplaced` | `Recovery`, `Checkpointer` | finds the segments, torn writes and damage |
+//! | `replay`, `hole`, `generation` | `JournalReplay`, `GapWriter`, `Generations` | restores the records that only the journal has |
+//! | `maintain` | `Maintenance` | flushes, rolls segments and releases idle memory |
+//! | `retention`, `evict` | `Retention`, `Eviction` | deletes expired and uploaded segments |
+//! | `compact`, `replace`, `walk` | `Compactor` | rewrites old segments with the latest record per key |
+//! | `truncate`, `set_aside` | `Truncator`, `SetAside` | truncates the log, and keeps the removed records |
+//! | `scrub`, `damage` | `Scrubber`, `Repair` | finds damage, and rebuilds, skips or truncates it |
+//! | `rebuild`, `segment_builder` | `Rebuilder` | replaces damaged frames with those of other replicas |
+//! | `salvage`, `copy` | `Salvage`, `CopyReader` | reads the intact frames, also for another replica |
+//! | `producer_history` | `ProducerHistory` | reconstructs the producer state at an earlier offset |
+//! | `relocate` | [`LogMove`] | moves the log to another data directory |
+//!
+//! `repair`, `removal` and `unreadable` have the file operations that the services share.
 //!
 //! **Invariant:** no borrow of the state is held across an await.
 //! **Invariant:** cached data for a segment (its index, open files, blocks) uses a key that changes
 //! when the segment is replaced.
 //! **Invariant:** a task that writes frames to segments holds `device_gate`. A task that
-//! changes the older segments or the log-start file holds `changes_gate`. The `compaction_gate` gate
+//! changes the older segments or the log-start file holds `changes_gate`. The gate of compaction
 //! is acquired before both.
 
+mod access;
 mod append;
 mod backlog;
 mod cached;
@@ -83,6 +77,7 @@ mod salvage;
 mod scrub;
 mod seal;
 mod segment_builder;
+mod services;
 mod set_aside;
 mod state;
 mod tiers;
@@ -101,6 +96,7 @@ use crate::tail::Tail;
 use crate::watch::{Gate, Watch};
 pub use backlog::Backlog;
 pub use cached::MAX_WRITE_DELAY;
+use compact::CompactionControl;
 pub use copy::{CopyRequest, CopyResult};
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
 pub use read::Block;
@@ -228,11 +224,7 @@ pub(crate) struct LogShared<D: Disk> {
     device_gate: Rc<Gate>,
     prealloc_gate: Rc<Gate>,
     changes_gate: Rc<Gate>,
-    compaction_gate: Rc<Gate>,
-    /// The number of tasks that want compaction to stop.
-    stop_requests: Cell<usize>,
-    /// See [`Log::retain_tombstones_from`].
-    tombstones_from: Cell<Offset>,
+    compaction: CompactionControl,
     /// Whether the log is queued for the journal's next write.
     is_queued: Cell<bool>,
 }

@@ -1,7 +1,9 @@
 //! Opens a log, reloads it after its files have changed, moves it to another storage, and retires it.
 
-use super::generation::INITIAL_GENERATION;
+use super::compact::CompactionControl;
+use super::generation::{Generations, INITIAL_GENERATION};
 use super::recover::{RepairPlan, recover};
+use super::replay::JournalReplay;
 use super::state::State;
 use super::{Log, LogShared};
 use crate::OpenError;
@@ -62,18 +64,18 @@ impl<D: Disk> Log<D> {
             device_gate: Rc::default(),
             prealloc_gate: Rc::default(),
             changes_gate: Rc::default(),
-            compaction_gate: Rc::default(),
-            stop_requests: Cell::default(),
-            tombstones_from: Cell::new(Offset(u64::MAX)),
+            compaction: CompactionControl::new(),
             is_queued: Cell::default(),
         };
         let log = Self {
             shared: Rc::new(shared),
         };
         if replica_count == ReplicaCount::Single {
-            log.adopt_generation(declared_start).await?;
+            Generations::new(&log)
+                .adopt_generation(declared_start)
+                .await?;
         }
-        log.replay_at_open().await?;
+        JournalReplay::new(&log).replay_at_open().await?;
         Ok((log, report))
     }
 
@@ -120,7 +122,7 @@ impl<D: Disk> Log<D> {
             let end = state.appender.accepted().offset;
             state.health.begin_truncation(end);
         }
-        let replayed = self.replay(is_repairing).await;
+        let replayed = JournalReplay::new(self).replay(is_repairing).await;
         self.end_truncation();
         replayed
     }
@@ -154,7 +156,7 @@ impl<D: Disk> Log<D> {
     pub(crate) async fn retire(&self) -> (GateGuard, GateGuard, GateGuard, GateGuard) {
         self.latch_permanently("the log has been removed");
         let guards = (
-            self.without_compaction().await,
+            self.compaction().exclude().await,
             self.shared.device_gate.enter().await,
             self.shared.prealloc_gate.enter().await,
             self.shared.changes_gate.enter().await,

@@ -10,7 +10,16 @@ use crate::scan::Item;
 use crate::segment::{Segment, Stage};
 use millrace_model::Offset;
 
-impl<D: Disk> Log<D> {
+/// Reads the producer state at earlier offsets.
+pub(super) struct ProducerHistory<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> ProducerHistory<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
     /// Rebuilds a sealed segment's transaction index from its frames because its footer is damaged.
     /// Returns `None` if the log's segments have changed.
     pub(super) async fn scan_transactions(
@@ -49,7 +58,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn segment_before(&self, base: Offset) -> Option<Segment> {
-        let state = self.shared.state.borrow();
+        let state = self.log.state();
         state
             .segments
             .containing(Offset(base.0.checked_sub(1)?))
@@ -57,7 +66,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn deleted_producers(&self, end: Offset) -> Producers {
-        let state = self.shared.state.borrow();
+        let state = self.log.state();
         let deleted = state.deleted.as_ref().filter(|deleted| deleted.end == end);
         let producers = deleted.and_then(|deleted| producers::decode(&deleted.producers).ok());
         producers.unwrap_or_default()
@@ -73,11 +82,11 @@ impl<D: Disk> Log<D> {
         else {
             return Ok(None);
         };
-        let Some(file) = self.open_version(self.key_of(segment)).await? else {
+        let Some(file) = self.log.open_version(self.log.key_of(segment)).await? else {
             return Ok(None);
         };
         let page = file.read_at(footer_at.0, footer_len as usize).await?;
-        let seed = self.shared.id.checksum_seed();
+        let seed = self.log.id().checksum_seed();
         let footer = Footer::decode(page.as_ref(), seed, segment.base, segment.end);
         Ok(footer.and_then(|footer| footer.producers()).ok())
     }
@@ -88,12 +97,12 @@ impl<D: Disk> Log<D> {
         segment: &Segment,
         producers: &mut Producers,
     ) -> Result<Option<SegmentTransactions>, DiskError> {
-        let Some(file) = self.open_version(self.key_of(segment)).await? else {
+        let Some(file) = self.log.open_version(self.log.key_of(segment)).await? else {
             return Ok(None);
         };
-        let (seed, base, end) = (self.shared.id.checksum_seed(), segment.base, segment.end);
+        let (seed, base, end) = (self.log.id().checksum_seed(), segment.base, segment.end);
         let mut transactions = SegmentTransactions::default();
-        let storage = &self.shared.storage;
+        let storage = self.log.storage();
         let scanned = storage.scan(&file, seed, base, Some(end), |_, item| {
             if let Item::Frame(frame) = item {
                 if let Some(aborted) = producers.apply_frame(frame) {

@@ -147,7 +147,7 @@ impl<D: Disk> Log<D> {
         Ok(runs)
     }
 
-    /// Like [`Self::read_for_replica`], but only unwritten frames come from memory.
+    /// Like [`Log::read_for_replica`], but only unwritten frames come from memory.
     pub(super) async fn read_uncached(
         &self,
         from: Offset,

@@ -9,6 +9,7 @@ use super::Log;
 use super::copy::{CopyRequest, CopyResult};
 use super::misplaced::Recycling;
 use super::removal::{Disposal, Extent, Proof};
+use super::salvage::Salvage;
 use super::segment_builder::SegmentBuilder;
 use crate::Position;
 use crate::disk::{Disk, DiskError, OpenMode};
@@ -56,7 +57,16 @@ impl MissingFramePolicy {
     }
 }
 
-impl<D: Disk> Log<D> {
+/// Finds the damaged segments and replaces their files.
+pub(super) struct Rebuilder<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> Rebuilder<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
     /// Rebuilds the damaged segments' files, and records the bytes copied for each. The caller must
     /// hold all gates, and rerun recovery if there are any.
     pub(super) async fn rebuild_segments(
@@ -65,8 +75,8 @@ impl<D: Disk> Log<D> {
         policy: MissingFramePolicy,
         copied: &mut BTreeMap<Offset, u64>,
     ) -> Result<(), DiskError> {
-        self.remove_merged().await?;
-        let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
+        self.log.remove_merged().await?;
+        let (disk, dir) = (&self.log.storage().disk, self.log.dir());
         // The active segment comes first: recovery would stop a working log at damage there.
         let mut damaged = self.damaged_segments().await?;
         if policy == MissingFramePolicy::LeaveGap {
@@ -80,15 +90,15 @@ impl<D: Disk> Log<D> {
         if let Some((&base, &end)) = damaged.last_key_value()
             && policy == MissingFramePolicy::LeaveGap
             && damaged.len() > 1
-            && end == self.accepted_end()
+            && end == self.log.accepted_end()
             && self.end_of_last_file(base).await? < end
         {
             cut_short = Some(base);
         }
         while let Some((base, end)) = damaged.pop_last() {
             let temp_path = dir.join(clean_name(base));
-            let file = self.shared.storage.create_temporary(&temp_path).await?;
-            let built = SegmentBuilder::new(self, source, policy, file, base)
+            let file = self.log.storage().create_temporary(&temp_path).await?;
+            let built = SegmentBuilder::new(self.log, source, policy, file, base)
                 .build(end, cut_short == Some(base))
                 .await;
             let Ok(Some((first, bytes))) = built else {
@@ -101,11 +111,12 @@ impl<D: Disk> Log<D> {
                 }
             };
             self.set_aside_if_misplaced(base).await?;
-            let is_last = self.is_latched() && self.segment_files().await?.last() == Some(&base);
+            let is_last = self.log.is_latched()
+                && Salvage::new(self.log).segment_files().await?.last() == Some(&base);
             if is_last {
-                let mut frames = self.intact_frames(base).await?;
+                let mut frames = Salvage::new(self.log).intact_frames(base).await?;
                 let current_end = frames.log_end().await?;
-                if current_end > end && self.is_partly_recovered() {
+                if current_end > end && self.log.is_partly_recovered() {
                     // A block has become readable.
                     damaged.insert(base, current_end);
                     continue;
@@ -116,10 +127,15 @@ impl<D: Disk> Log<D> {
                     self.remove_segment(base, Disposal::Keep(&saved)).await?;
                 }
             }
-            disk.rename(&temp_path, &self.path(first)).await?;
+            disk.rename(&temp_path, &self.log.path(first)).await?;
             copied.insert(base, bytes);
             disk.sync_dir(dir).await?;
-            if first < base && self.segment_files().await?.contains(&base) {
+            if first < base
+                && Salvage::new(self.log)
+                    .segment_files()
+                    .await?
+                    .contains(&base)
+            {
                 self.remove_segment(base, Disposal::Erase(Proof::Compacted))
                     .await?;
             }
@@ -129,30 +145,30 @@ impl<D: Disk> Log<D> {
 
     /// Keeps a file that has taken the place of a segment while the log was open.
     async fn set_aside_if_misplaced(&self, base: Offset) -> Result<(), DiskError> {
-        let (storage, dir) = (&self.shared.storage, self.shared.dir.as_path());
-        let (log, names) = ((self.shared.id, dir), [segment_name(base)]);
+        let (storage, dir) = (self.log.storage(), self.log.dir().as_path());
+        let (log, names) = ((self.log.id(), dir), [segment_name(base)]);
         for file in storage
             .find_misplaced(log, &names, Recycling::default())
             .await?
         {
-            tracing::error!(log = %self.name(), "{file}; it is set aside");
+            tracing::error!(log = %self.log.name(), "{file}; it is set aside");
             storage.set_aside_misplaced(dir, &file).await?;
         }
         Ok(())
     }
 
     async fn remove_segment(&self, base: Offset, disposal: Disposal<'_>) -> Result<(), DiskError> {
-        let (storage, name) = (&self.shared.storage, segment_name(base));
+        let (storage, name) = (self.log.storage(), segment_name(base));
         storage
-            .remove_bytes(&self.shared.dir, &name, Extent::File, disposal)
+            .remove_bytes(self.log.dir(), &name, Extent::File, disposal)
             .await
     }
 
     /// Returns the base and end offsets of the damaged or missing segments.
     async fn damaged_segments(&self) -> Result<BTreeMap<Offset, Offset>, DiskError> {
-        let files = self.segment_files().await?;
+        let files = Salvage::new(self.log).segment_files().await?;
         let (mut damaged, last, written_segment) = {
-            let state = self.shared.state.borrow();
+            let state = self.log.state();
             let suspects = state.segments.iter().filter(|it| {
                 state.damage.suspects().contains(&it.base)
                     || it.is_sealed() && files.binary_search(&it.base).is_err()
@@ -164,17 +180,20 @@ impl<D: Disk> Log<D> {
                 state.appender.written().segment,
             )
         };
-        if self.is_partly_recovered() {
+        if self.log.is_partly_recovered() {
             let end = match files.into_iter().find(|it| *it > written_segment) {
                 Some(next) => next,
                 None => self.end_of_last_file(written_segment).await?,
             };
-            if end > written_segment || self.check_readable().await.is_err() {
+            if end > written_segment || self.log.check_readable().await.is_err() {
                 damaged.insert(written_segment, end);
             }
         } else if let Some(last) = last.filter(|it| !it.is_sealed() && it.end > it.base) {
-            let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
-            let file = self.file(last.base, crate::files::AccessMode::Read).await?;
+            let (storage, seed) = (self.log.storage(), self.log.id().checksum_seed());
+            let file = self
+                .log
+                .file(last.base, crate::files::AccessMode::Read)
+                .await?;
             let scanned = storage
                 .scan_readable(&file, seed, last.base, None, |_, _| {})
                 .await?;
@@ -188,11 +207,11 @@ impl<D: Disk> Log<D> {
     /// Returns the base and end offsets of the incomplete segments that recovery has not reached.
     async fn unreached_damage(&self) -> Result<BTreeMap<Offset, Offset>, DiskError> {
         let mut damaged = BTreeMap::new();
-        if !self.is_partly_recovered() {
+        if !self.log.is_partly_recovered() {
             return Ok(damaged);
         }
-        let files = self.segment_files().await?;
-        let written_segment = self.shared.state.borrow().appender.written().segment;
+        let files = Salvage::new(self.log).segment_files().await?;
+        let written_segment = self.log.state().appender.written().segment;
         for (at, &base) in files
             .iter()
             .enumerate()
@@ -202,7 +221,7 @@ impl<D: Disk> Log<D> {
                 Some(next) => *next,
                 None => self.end_of_last_file(base).await?,
             };
-            let (mut frames, mut next) = (self.intact_frames(base).await?, base);
+            let (mut frames, mut next) = (Salvage::new(self.log).intact_frames(base).await?, base);
             while let Some(header) = frames.next().await?.map(|it| *it.header()) {
                 if header.base_offset == next {
                     next = header.next_offset();
@@ -214,7 +233,11 @@ impl<D: Disk> Log<D> {
     }
 
     async fn end_of_last_file(&self, base: Offset) -> Result<Offset, DiskError> {
-        self.intact_frames(base).await?.log_end().await
+        Salvage::new(self.log)
+            .intact_frames(base)
+            .await?
+            .log_end()
+            .await
     }
 
     /// Adds the base and end offsets of the sealed segments that recovery would scan along with the
@@ -223,8 +246,8 @@ impl<D: Disk> Log<D> {
         &self,
         damaged: &mut BTreeMap<Offset, Offset>,
     ) -> Result<(), DiskError> {
-        let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
-        let segments = self.shared.state.borrow().segments.clone();
+        let (storage, seed) = (self.log.storage(), self.log.id().checksum_seed());
+        let segments = self.log.state().segments.clone();
         let mut needs_footer = true;
         for segment in segments.iter().rev() {
             if !segment.is_sealed() || damaged.contains_key(&segment.base) {
@@ -233,7 +256,7 @@ impl<D: Disk> Log<D> {
             }
             let file = storage
                 .disk
-                .open(&self.path(segment.base), OpenMode::Read)
+                .open(&self.log.path(segment.base), OpenMode::Read)
                 .await?;
             let trailer = storage.read_trailer(&file, seed, segment.base).await?;
             let is_invalid = trailer.is_none_or(|it| it.next != segment.end)

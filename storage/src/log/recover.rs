@@ -33,6 +33,7 @@ use crate::space::Space;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::storage::{RecoveryReport, Shared};
 use crate::{Latch, OpenError};
+pub(super) use checkpoint::Checkpointer;
 use millrace_model::LeaderEpochs;
 use millrace_model::{LogId, Offset, Timestamp};
 pub(super) use skip_damage::{RepairPlan, write_lost_file};

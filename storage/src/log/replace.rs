@@ -1,8 +1,7 @@
 //! Replaces old segments with a new one, such that a crash or a reader always finds one or the
 //! other. The crash-safety argument in `storage/FORMAT.md` depends on the order of these steps.
 
-use super::Log;
-use super::compact::{EarlyExit, PassState};
+use super::compact::{Compactor, EarlyExit, PassState};
 use super::seal::SegmentEnd;
 use crate::IoClass;
 use crate::compaction::{CompactionResult, FrameCleaner, RewriteContext, Rewriter};
@@ -17,7 +16,7 @@ use std::sync::Arc;
 /// The write size in bytes.
 pub(super) const WRITE_LEN: usize = 1 << 20;
 
-impl<D: Disk> Log<D> {
+impl<D: Disk> Compactor<'_, D> {
     /// Compacts the first of `sources`, and as many following ones as fit in `segment.bytes`, into
     /// one segment. Returns the number of sources used.
     pub(super) async fn rewrite(
@@ -26,9 +25,9 @@ impl<D: Disk> Log<D> {
         pass: &mut PassState,
         result: &mut CompactionResult,
     ) -> Result<usize, EarlyExit> {
-        let temp_path = self.shared.dir.join(clean_name(sources[0].base));
-        let disk = &self.shared.storage.disk;
-        let file = self.shared.storage.create_temporary(&temp_path).await?;
+        let temp_path = self.log.dir().join(clean_name(sources[0].base));
+        let disk = &self.log.storage().disk;
+        let file = self.log.storage().create_temporary(&temp_path).await?;
         let written = match self.write_new(&file, sources, pass).await {
             Ok((count, segment, removed)) => {
                 drop(file);
@@ -62,7 +61,7 @@ impl<D: Disk> Log<D> {
         pass: &mut PassState,
     ) -> Result<(usize, Segment, u64), EarlyExit> {
         let (context, limit) = {
-            let state = self.shared.state.borrow();
+            let state = self.log.state();
             let context = RewriteContext {
                 seed: state.seed,
                 log_start: state.log_start,
@@ -121,7 +120,7 @@ impl<D: Disk> Log<D> {
         let index = segment.index.take().map(Rc::unwrap_or_clone);
         let index = index.unwrap_or_default();
         let end = SegmentEnd::new(&segment, index, &end_state, sealed_at, context.seed);
-        end.write(&self.shared.storage, file).await?;
+        end.write(self.log.storage(), file).await?;
         segment.stage = end.stage();
         Ok((count, segment, removed))
     }
@@ -131,9 +130,9 @@ impl<D: Disk> Log<D> {
         file: &D::File,
         blocks: (Position, Vec<u8>),
     ) -> Result<(), DiskError> {
-        let scheduler = &self.shared.storage.scheduler;
+        let scheduler = &self.log.storage().scheduler;
         let _permit = scheduler.admit(IoClass::Compaction, blocks.1.len()).await;
-        self.shared.storage.write_blocks(file, blocks).await
+        self.log.storage().write_blocks(file, blocks).await
     }
 
     /// Replaces `sources` with `new`, whose file must be durable.
@@ -143,52 +142,44 @@ impl<D: Disk> Log<D> {
         new: Segment,
         pass: &PassState,
     ) -> Result<(), EarlyExit> {
-        let _guard = self.shared.changes_gate.enter().await;
+        let _guard = self.log.changes_gate().enter().await;
         // Retention may have deleted the first sources.
         if !sources
             .iter()
-            .all(|source| self.is_current(self.key_of(source)))
+            .all(|source| self.log.is_current(self.log.key_of(source)))
         {
             return Err(EarlyExit::Interrupted);
         }
         // A replica that needs tombstones of this segment has subscribed meanwhile.
-        if self.shared.tombstones_from.get() < pass.tombstones_from.min(new.end) {
+        if self.log.compaction().tombstones_from() < pass.tombstones_from.min(new.end) {
             return Err(EarlyExit::Interrupted);
         }
-        let (storage, base, end) = (&self.shared.storage, new.base, new.end);
+        let (storage, base, end) = (self.log.storage(), new.base, new.end);
         let merged = sources[1..].iter().map(|source| source.base);
         if is_planted(Planted::RemovedFirst) {
             for base in merged.clone() {
-                storage.disk.remove_file(&self.path(base)).await?;
+                storage.disk.remove_file(&self.log.path(base)).await?;
             }
         }
-        self.shared
-            .state
-            .borrow_mut()
-            .segments
-            .begin_replacement(base..end);
-        let temp_path = self.shared.dir.join(clean_name(base));
-        let renamed = storage.disk.rename(&temp_path, &self.path(base)).await;
+        self.log.state_mut().segments.begin_replacement(base..end);
+        let temp_path = self.log.dir().join(clean_name(base));
+        let renamed = storage.disk.rename(&temp_path, &self.log.path(base)).await;
         let new = renamed.is_ok().then_some(new);
-        self.shared
-            .state
-            .borrow_mut()
-            .segments
-            .end_replacement(new, merged);
+        self.log.state_mut().segments.end_replacement(new, merged);
         // Wake the readers that are waiting for the file.
-        self.shared.watch.notify();
+        self.log.notify();
         renamed?;
         // Later reads must not return the removed records from the caches.
-        self.shared.tail.borrow_mut().evict_below(end);
+        self.log.evict_tail_below(end);
         for source in sources {
-            storage.files.close(self.key_of(source));
-            storage.cache.evict_segment(self.key_of(source));
+            storage.files.close(self.log.key_of(source));
+            storage.cache.evict_segment(self.log.key_of(source));
         }
         // Sync before newer segments are rewritten, so that a crash cannot restore records that
         // their tombstones deleted.
-        storage.disk.sync_dir(&self.shared.dir).await?;
-        if let Err(error) = self.remove_merged().await {
-            let log = self.name();
+        storage.disk.sync_dir(self.log.dir()).await?;
+        if let Err(error) = self.log.remove_merged().await {
+            let log = self.log.name();
             tracing::warn!(%log, %error, "could not delete merged segments");
         }
         Ok(())

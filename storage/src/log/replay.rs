@@ -1,6 +1,7 @@
 //! Replays the records that are durable only in the journal, and covers missing ones with empty frames.
 
 use super::Log;
+use super::generation::Generations;
 use super::recover::write_lost_file;
 use crate::disk::{Disk, DiskError};
 use crate::frames::{self, Run};
@@ -9,7 +10,16 @@ use crate::lost_file::LostRange;
 use crate::{ChangeError, Latch, filler};
 use millrace_model::Offset;
 
-impl<D: Disk> Log<D> {
+/// Continues a recovered log with its runs in the journal.
+pub(super) struct JournalReplay<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> JournalReplay<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
     /// Replays the journal's records that are not in the log's own files. If records are missing
     /// before them, the log is latched or, with `should_skip_gaps`, records them as lost and continues.
     /// Nothing else is written.
@@ -17,16 +27,16 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`DiskError`] if the journal cannot be read.
     pub(super) async fn replay(&self, should_skip_gaps: bool) -> Result<(), DiskError> {
-        let Some(journal) = self.shared.storage.journal() else {
+        let Some(journal) = self.log.storage().journal() else {
             return Ok(());
         };
-        let (id, generation) = (self.shared.id, self.generation());
+        let (id, generation) = (self.log.id(), self.log.generation());
         let _read_guard = journal.lock_for_read(id).await;
-        let has_lost_generation = self.shared.state.borrow().journal.has_lost_generation();
-        if has_lost_generation && !self.is_latched() && journal.has_needed_runs(id) {
+        let has_lost_generation = self.log.state().journal.has_lost_generation();
+        if has_lost_generation && !self.log.is_latched() && journal.has_needed_runs(id) {
             // Without the generation, it is unknown whether the runs continue the log. Leave them
             // in the journal.
-            let end = self.accepted_end();
+            let end = self.log.accepted_end();
             self.latch_missing_records(
                 end,
                 "log-start is damaged, so the log's journal records cannot be identified",
@@ -34,8 +44,8 @@ impl<D: Disk> Log<D> {
             return Ok(());
         }
         for located_run in journal.runs_of(id, generation) {
-            let (run, end) = (located_run.run, self.accepted_end());
-            if self.is_latched() {
+            let (run, end) = (located_run.run, self.log.accepted_end());
+            if self.log.is_latched() {
                 break;
             }
             if run.next <= end {
@@ -48,18 +58,18 @@ impl<D: Disk> Log<D> {
                         end,
                         "records are missing before those in the journal",
                     );
-                    self.shared.state.borrow_mut().health.on_gap();
+                    self.log.state_mut().health.on_gap();
                     break;
                 }
                 self.skip_to(run.base).await?;
             }
-            let end = self.accepted_end();
+            let end = self.log.accepted_end();
             let (page, range) = journal.read(&located_run.frames).await?;
             let replayed = {
-                let mut state = self.shared.state.borrow_mut();
+                let mut state = self.log.state_mut();
                 state.replay(&run, &page.as_ref()[range.clone()])
             };
-            let log_end = self.accepted_end();
+            let log_end = self.log.accepted_end();
             let full_run = Run {
                 range,
                 base: run.base,
@@ -67,13 +77,14 @@ impl<D: Disk> Log<D> {
             };
             let part = full_run.slice(page.as_ref(), end, log_end, usize::MAX, true);
             if let Some(part) = part.filter(|_| log_end > end) {
-                self.add_to_tail_cache(&page, self.shared.storage.disk.memory_of(&page), part);
+                self.log
+                    .add_to_tail_cache(&page, self.log.storage().disk.memory_of(&page), part);
             }
             if let Err(error) = replayed {
                 self.latch_missing_records(log_end, &error.to_string());
             }
         }
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.log.state_mut();
         let in_log = state.appender.in_log();
         let progress = journal.mark_opened(id, generation, in_log);
         if state.health.is_latched() {
@@ -83,40 +94,35 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Like [`Log::replay`], for a log that is being opened and is not shared yet.
+    /// Like [`Self::replay`], for a log that is being opened and is not shared yet.
     pub(super) async fn replay_at_open(&self) -> Result<(), DiskError> {
-        let Some(journal) = self.shared.storage.journal() else {
+        let Some(journal) = self.log.storage().journal() else {
             return Ok(());
         };
-        let was_open = journal.was_opened(self.shared.id);
+        let was_open = journal.was_opened(self.log.id());
         self.replay(false).await?;
-        if was_open && self.generation() != 0 && !self.is_latched() {
-            let _guard = self.shared.device_gate.enter().await;
-            self.begin_next_generation().await?;
+        if was_open && self.log.generation() != 0 && !self.log.is_latched() {
+            let _guard = self.log.device_gate().enter().await;
+            Generations::new(self.log).begin_next_generation().await?;
         }
         Ok(())
     }
 
-    /// Records the offsets from the log end up to `end` as lost, so that they are not used again.
-    /// The log must not be in use yet.
-    ///
-    /// # Errors
-    /// [`ChangeError`] if the log is read-only or the disk fails.
-    pub async fn skip_missing_end(&self, end: Offset) -> Result<(), ChangeError> {
-        self.check_writable()?;
+    pub(super) async fn skip_missing_end(&self, end: Offset) -> Result<(), ChangeError> {
+        self.log.check_writable()?;
         self.skip_to(end).await?;
-        self.confirm_last_write().await
+        self.log.confirm_last_write().await
     }
 
     /// Records the offsets from the log end up to `to` as lost, and covers them with empty frames.
     pub(super) async fn skip_to(&self, to: Offset) -> Result<(), DiskError> {
         let (seed, mut lost, position) = {
-            let state = self.shared.state.borrow();
+            let state = self.log.state();
             let position = state.appender.accepted().clone();
             (state.seed, Vec::from_iter(state.lost.iter()), position)
         };
         let from = position.offset;
-        let skipped_at = self.shared.state.borrow().clock;
+        let skipped_at = self.log.state().clock;
         // Drop any entry left by a skip that a crash interrupted.
         lost.retain(|existing| existing.to <= from || to <= existing.from);
         lost.push(LostRange {
@@ -127,9 +133,9 @@ impl<D: Disk> Log<D> {
             bytes: 0,
             skipped_at,
         });
-        write_lost_file(&self.shared.storage, &self.shared.dir, seed, &lost).await?;
+        write_lost_file(self.log.storage(), self.log.dir(), seed, &lost).await?;
         let filler = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.log.state_mut();
             state.lost.reload(lost);
             let epoch = state.epochs.latest().unwrap_or_default();
             let filler = filler::covering_frames(from..to, epoch, skipped_at, seed);
@@ -142,18 +148,19 @@ impl<D: Disk> Log<D> {
             filler
         };
         let (base, next, range) = (from, to, 0..filler.len());
-        let page = self.shared.storage.page_of(&filler);
-        let memory = self.shared.storage.disk.memory_of(&page);
-        self.add_to_tail_cache(&page, memory, Run { range, base, next });
+        let page = self.log.storage().page_of(&filler);
+        let memory = self.log.storage().disk.memory_of(&page);
+        self.log
+            .add_to_tail_cache(&page, memory, Run { range, base, next });
         Ok(())
     }
 
     /// Latches the log because acknowledged records are missing at its end.
     fn latch_missing_records(&self, offset: Offset, reason: &str) {
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.log.state_mut();
         let position = state.appender.accepted().clone();
         let file = segment_name(position.segment);
-        tracing::error!(log = %self.name(), %offset, reason, "the log is damaged at its end");
+        tracing::error!(log = %self.log.name(), %offset, reason, "the log is damaged at its end");
         state.health.on_damage(Latch::Damaged {
             offset,
             file: file.into(),

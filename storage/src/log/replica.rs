@@ -1,5 +1,5 @@
-//! Log operations for replication: appending a leader's frames unchanged, and starting leader
-//! epochs. Truncation is in `truncate`.
+//! Log operations for replication: leader epochs, reads for followers, and the limits on cleanup.
+//! A follower's append is in `append`, and its truncation in `truncate`.
 
 use super::state::State;
 use super::{FrameRun, Log};
@@ -146,13 +146,13 @@ impl<D: Disk> Log<D> {
     /// Makes compaction keep tombstones and transaction markers at or above `offset`, because
     /// another replica still has to copy them. A pass that began with a higher bound is abandoned.
     pub fn retain_tombstones_from(&self, offset: Offset) {
-        self.shared.tombstones_from.set(offset);
+        self.compaction().retain_tombstones_from(offset);
     }
 
     /// Returns the bound of [`Log::retain_tombstones_from`].
     #[must_use]
     pub fn tombstones_retained_from(&self) -> Offset {
-        self.shared.tombstones_from.get()
+        self.compaction().tombstones_from()
     }
 
     /// Returns an offset at and above which compaction has removed nothing, here or on the replica

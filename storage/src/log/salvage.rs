@@ -94,8 +94,7 @@ impl<D: Disk> IntactFrames<D> {
             };
             let PartialRead { page, error } = self
                 .log
-                .shared
-                .storage
+                .storage()
                 .read_partial(file, self.window_at.plus(self.window.len()).0, READ_LEN)
                 .await?;
             self.error = self.error.take().or(error);
@@ -115,7 +114,7 @@ impl<D: Disk> IntactFrames<D> {
     }
 }
 
-/// The result of [`Log::journaled_frames`].
+/// The result of [`Salvage::journaled_frames`].
 #[derive(Default)]
 pub(super) struct JournaledFrames {
     pub(super) intact: VecDeque<(FrameHeader, Vec<u8>)>,
@@ -123,11 +122,20 @@ pub(super) struct JournaledFrames {
     pub(super) unreadable: Vec<Range<Offset>>,
 }
 
-impl<D: Disk> Log<D> {
+/// Reads a log's files and journal runs without relying on its indexes.
+pub(super) struct Salvage<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> Salvage<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
     /// Returns the offsets and the size of each of the log's runs in the journal, in offset order.
     pub(super) fn journal_runs(&self) -> Vec<(Range<Offset>, usize)> {
-        let journal = self.shared.storage.journal();
-        let runs = journal.map(|it| it.runs_of(self.shared.id, self.generation()));
+        let journal = self.log.storage().journal();
+        let runs = journal.map(|it| it.runs_of(self.log.id(), self.log.generation()));
         let runs = runs.into_iter().flatten();
         runs.map(|it| (it.run.base..it.run.next, it.len()))
             .collect()
@@ -140,10 +148,10 @@ impl<D: Disk> Log<D> {
         offsets: Range<Offset>,
         target_bytes: usize,
     ) -> Result<JournaledFrames, DiskError> {
-        let (id, mut found) = (self.shared.id, JournaledFrames::default());
+        let (id, mut found) = (self.log.id(), JournaledFrames::default());
         let Some(journal) = self
-            .shared
-            .storage
+            .log
+            .storage()
             .journal()
             .filter(|it| it.has_needed_runs(id))
         else {
@@ -151,13 +159,13 @@ impl<D: Disk> Log<D> {
         };
         let (mut next, mut len) = (offsets.start, 0);
         let _read_guard = journal.lock_for_read(id).await;
-        for run in journal.runs_of(id, self.generation()) {
+        for run in journal.runs_of(id, self.log.generation()) {
             if run.run.next <= next || run.run.base >= offsets.end || len >= target_bytes {
                 continue;
             }
             let (page, range) = match journal.read(&run.frames).await {
                 Err(error) if error.is_medium_error() => {
-                    tracing::error!(log = %self.name(), from = %run.run.base, to = %run.run.next, %error, "records in the journal are unreadable");
+                    tracing::error!(log = %self.log.name(), from = %run.run.base, to = %run.run.next, %error, "records in the journal are unreadable");
                     found.unreadable.push(run.run.base..run.run.next);
                     continue;
                 }
@@ -177,7 +185,7 @@ impl<D: Disk> Log<D> {
 
     /// Lists the segment files, including those beyond the damage at which recovery stopped.
     pub(super) async fn segment_files(&self) -> Result<Vec<Offset>, DiskError> {
-        let entries = self.shared.storage.disk.list(&self.shared.dir).await?;
+        let entries = self.log.storage().disk.list(self.log.dir()).await?;
         Ok(entries
             .iter()
             .filter_map(|it| segment_base(&it.name))
@@ -186,19 +194,19 @@ impl<D: Disk> Log<D> {
 
     pub(super) async fn intact_frames(&self, base: Offset) -> Result<IntactFrames<D>, DiskError> {
         let file = match self
-            .shared
-            .storage
+            .log
+            .storage()
             .disk
-            .open(&self.path(base), OpenMode::Read)
+            .open(&self.log.path(base), OpenMode::Read)
             .await
         {
             Err(error) if error.is_not_found() => None,
             file => Some(file?),
         };
         Ok(IntactFrames {
-            log: self.clone(),
+            log: self.log.clone(),
             file,
-            seed: self.shared.id.checksum_seed(),
+            seed: self.log.id().checksum_seed(),
             window: Vec::new(),
             window_at: Position::ZERO,
             position: Position::ZERO,
@@ -216,12 +224,7 @@ impl<D: Disk> Log<D> {
         offset: Offset,
     ) -> Result<IntactFrames<D>, DiskError> {
         let mut frames = self.intact_frames(base).await?;
-        let nearest = self
-            .shared
-            .state
-            .borrow()
-            .damage
-            .nearest_intact_frame(base, offset);
+        let nearest = self.log.state().damage.nearest_intact_frame(base, offset);
         if let Some((first, position)) = nearest {
             (frames.window_at, frames.position) = (position.block_floor(), position);
             if frames
@@ -230,7 +233,7 @@ impl<D: Disk> Log<D> {
                 .is_none_or(|it| it.base_offset != first)
             {
                 // The file has been replaced or further damaged.
-                self.shared.state.borrow_mut().damage.forget_intact_frames();
+                self.log.state_mut().damage.forget_intact_frames();
                 frames = self.intact_frames(base).await?;
             }
         }
@@ -246,7 +249,7 @@ impl<D: Disk> Log<D> {
                 } else {
                     header.base_offset
                 };
-                let damage = &mut self.shared.state.borrow_mut().damage;
+                let damage = &mut self.log.state_mut().damage;
                 damage.add_intact_frame(base, from, (header.base_offset, indexed_at));
             }
             if header.next_offset() > offset {
@@ -288,19 +291,14 @@ impl<D: Disk> Log<D> {
         Ok(frames_or(copy, gap))
     }
 
-    /// Returns the offset and epoch of the last record below `end`, even beyond the damage at which
-    /// recovery has stopped, or in the journal.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the call can be repeated.
-    pub async fn last_record(
+    pub(super) async fn last_record(
         &self,
         end: Offset,
     ) -> Result<Option<(Offset, LeaderEpoch)>, DiskError> {
         let last_below = |it: Offset| it.min(end).0.checked_sub(1).map(Offset);
-        if !self.is_partly_recovered() {
-            let last = last_below(self.ack_end());
-            return Ok(last.map(|it| (it, self.epoch_at(it).unwrap_or_default())));
+        if !self.log.is_partly_recovered() {
+            let last = last_below(self.log.ack_end());
+            return Ok(last.map(|it| (it, self.log.epoch_at(it).unwrap_or_default())));
         }
         let last_of = |it: FrameHeader| last_below(it.next_offset()).zip(Some(it.leader_epoch));
         let (mut runs, mut journaled) = (self.journal_runs(), None);
@@ -326,26 +324,22 @@ impl<D: Disk> Log<D> {
         Ok(journaled)
     }
 
-    /// Checks that the segments with known damage can be read.
-    ///
-    /// # Errors
-    /// The error of an unreadable block.
-    pub async fn check_readable(&self) -> Result<(), DiskError> {
-        let storage = &self.shared.storage;
-        for base in self.damaged_bases() {
+    pub(super) async fn check_readable(&self) -> Result<(), DiskError> {
+        let storage = self.log.storage();
+        for base in self.log.damaged_bases() {
             // A missing file is ordinary damage.
-            let Ok(file) = storage.disk.open(&self.path(base), OpenMode::Read).await else {
+            let Ok(file) = storage
+                .disk
+                .open(&self.log.path(base), OpenMode::Read)
+                .await
+            else {
                 continue;
             };
-            let mut at = self.shared.state.borrow_mut().damage.resume_check(base);
+            let mut at = self.log.state_mut().damage.resume_check(base);
             loop {
                 let read = storage.read_partial(&file, at, READ_LEN).await?;
                 if let Some(error) = read.error {
-                    self.shared
-                        .state
-                        .borrow_mut()
-                        .damage
-                        .suspend_check(base, at);
+                    self.log.state_mut().damage.suspend_check(base, at);
                     return Err(error);
                 }
                 if read.page.as_ref().len() < READ_LEN {

@@ -1,9 +1,10 @@
 //! Writes the new file of a damaged segment during a [rebuild](super::rebuild).
 
 use super::Log;
-use super::copy::{CopyRequest, CopyResult};
+use super::copy::{CopyReader, CopyRequest, CopyResult};
 use super::rebuild::{MissingFramePolicy, ReplicaSource, Replicas};
 use super::replace::WRITE_LEN;
+use super::salvage::Salvage;
 use crate::compaction::{RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, File};
 use crate::segment::Segment;
@@ -36,7 +37,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         file: D::File,
         base: Offset,
     ) -> Self {
-        let state = log.shared.state.borrow();
+        let state = log.state();
         let context = RewriteContext {
             seed: state.seed,
             log_start: state.log_start,
@@ -67,7 +68,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         end: Offset,
         is_cut_short: bool,
     ) -> Result<Option<(Offset, u64)>, DiskError> {
-        let mut frames = self.log.intact_frames(self.base).await?;
+        let mut frames = Salvage::new(self.log).intact_frames(self.base).await?;
         while let Some(frame) = frames.next().await? {
             let header = frame.header();
             if header.base_offset < self.next || header.next_offset() > end {
@@ -81,7 +82,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             }
             self.add(&frame).await?;
         }
-        let mut later_frames = self.log.intact_frames(end).await?;
+        let mut later_frames = Salvage::new(self.log).intact_frames(end).await?;
         let following = later_frames.next().await?.map(|it| *it.header());
         let following = following
             .filter(|it| it.base_offset == end)
@@ -100,11 +101,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         self.rewriter
             .confirm(self.last_epoch().unwrap_or_default(), end);
         let (_, blocks, _) = self.rewriter.finish();
-        self.log
-            .shared
-            .storage
-            .write_blocks(&self.file, blocks)
-            .await?;
+        self.log.storage().write_blocks(&self.file, blocks).await?;
         self.file.sync().await?;
         Ok(Some((self.base, self.copied)))
     }
@@ -131,7 +128,9 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
                     break;
                 }
                 let unusable_end = match copy {
-                    Ok(frames) => self.log.end_of_first_epoch(&frames).unwrap_or(start),
+                    Ok(frames) => CopyReader::new(self.log)
+                        .end_of_first_epoch(&frames)
+                        .unwrap_or(start),
                     Err(gap) => gap.end,
                 };
                 gap_end = gap_end.min(unusable_end);
@@ -186,7 +185,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         replicas: Replicas,
     ) -> Result<CopyResult, DiskError> {
         let mut copy = self.source.read(request.clone(), replicas).await;
-        let (start, seed) = (self.log.log_start(), self.log.shared.id.checksum_seed());
+        let (start, seed) = (self.log.log_start(), self.log.id().checksum_seed());
         if copy.is_ok() || self.next >= start {
             return Ok(copy);
         }
@@ -200,7 +199,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         if self.next < deleted_end {
             let (epoch, now) = (
                 self.last_epoch().unwrap_or_default(),
-                self.log.shared.state.borrow().clock,
+                self.log.state().clock,
             );
             for frame in frames::iter_frames(&filler::covering_frames(
                 self.next..deleted_end,
@@ -222,7 +221,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         end: Offset,
         max_epoch: Option<LeaderEpoch>,
     ) -> Result<(), DiskError> {
-        let seed = self.log.shared.id.checksum_seed();
+        let seed = self.log.id().checksum_seed();
         for frame in Frame::iter_stored(copy, seed) {
             let header = *frame.header();
             let (base, next, epoch) = (
@@ -268,7 +267,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
     /// Returns whether either replica may have removed a tombstone from this frame on, so that
     /// mixing their frames could bring back a deleted key. That is accepted only to avoid a loss.
     fn may_revive_keys(&self, header: &FrameHeader) -> bool {
-        let state = self.log.shared.state.borrow();
+        let state = self.log.state();
         let appended_at = match header.record_count {
             // A merged frame has the time of its last part.
             0 => self.previous.map_or(Timestamp(0), |it| it.append_timestamp),
@@ -284,13 +283,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         self.rewriter.copy(frame, header.delete_horizon);
         (self.next, self.previous) = (header.next_offset(), Some(header));
         match self.rewriter.take(WRITE_LEN) {
-            Some(blocks) => {
-                self.log
-                    .shared
-                    .storage
-                    .write_blocks(&self.file, blocks)
-                    .await
-            }
+            Some(blocks) => self.log.storage().write_blocks(&self.file, blocks).await,
             None => Ok(()),
         }
     }

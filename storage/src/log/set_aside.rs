@@ -6,7 +6,7 @@
 
 use super::Log;
 use super::removal::TEMPORARY_FILE;
-use super::salvage::READ_LEN;
+use super::salvage::{READ_LEN, Salvage};
 use crate::ReadError;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
 use crate::position::Position;
@@ -69,12 +69,17 @@ impl TruncationBackup {
     }
 }
 
-impl<D: Disk> Log<D> {
-    /// Durably copies the intact local records from `from` on, if there are any.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the call can be repeated.
-    pub async fn set_aside(
+/// Copies the records that a truncation will remove.
+pub(super) struct SetAside<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> SetAside<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
+    pub(super) async fn set_aside(
         &self,
         from: Offset,
         is_committed: bool,
@@ -82,26 +87,21 @@ impl<D: Disk> Log<D> {
         let Some(backup) = self.missing_backup(from, is_committed).await? else {
             return Ok(None);
         };
-        let _guard = self.shared.changes_gate.enter().await;
-        let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
+        let _guard = self.log.changes_gate().enter().await;
+        let (disk, dir) = (&self.log.storage().disk, self.log.dir());
         let temp_path = dir.join(TEMPORARY_FILE);
-        let file = self.shared.storage.create_temporary(&temp_path).await?;
+        let file = self.log.storage().create_temporary(&temp_path).await?;
         if let Err(error) = self.write_backup(&file, backup).await {
             let _ = disk.remove_file(&temp_path).await;
             return Err(error);
         }
         disk.rename(&temp_path, &dir.join(backup.name())).await?;
         disk.sync_dir(dir).await?;
-        self.shared.state.borrow_mut().set_aside.add_backup(backup);
+        self.log.state_mut().set_aside.add_backup(backup);
         Ok(Some(backup))
     }
 
-    /// Like [`Log::set_aside`], but needs no free space: the next truncation renames the segments
-    /// that have these records. It must not be above [`Log::segment_start`] of `from`.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the call can be repeated.
-    pub async fn set_aside_segments(
+    pub(super) async fn set_aside_segments(
         &self,
         from: Offset,
         is_committed: bool,
@@ -109,19 +109,19 @@ impl<D: Disk> Log<D> {
         let Some(backup) = self.missing_backup(from, is_committed).await? else {
             return Ok(None);
         };
-        if !self.is_partly_recovered() {
-            let _guard = self.shared.device_gate.enter().await;
-            self.write_all().await?;
-        } else if let Some((offsets, _)) = self.journal_runs().first() {
+        if !self.log.is_partly_recovered() {
+            let _guard = self.log.device_gate().enter().await;
+            self.log.write_all().await?;
+        } else if let Some((offsets, _)) = Salvage::new(self.log).journal_runs().first() {
             self.set_aside(offsets.start.max(from), is_committed)
                 .await?;
         }
-        let dir = &self.shared.dir;
-        self.shared
-            .storage
+        let dir = self.log.dir();
+        self.log
+            .storage()
             .create_temporary(&dir.join(backup.pending_name()))
             .await?;
-        self.shared.storage.disk.sync_dir(dir).await?;
+        self.log.storage().disk.sync_dir(dir).await?;
         Ok(Some(backup))
     }
 
@@ -131,31 +131,27 @@ impl<D: Disk> Log<D> {
         from: Offset,
         is_committed: bool,
     ) -> Result<Option<TruncationBackup>, DiskError> {
-        let last = self.last_record(Offset(u64::MAX)).await?;
+        let last = self.log.last_record(Offset(u64::MAX)).await?;
         let backup = last.map(|(last, epoch)| TruncationBackup {
-            from: from.max(self.local_start()),
+            from: from.max(self.log.local_start()),
             to: last.plus(1),
             epoch,
             is_committed,
         });
-        Ok(backup.filter(|it| it.from < it.to && !self.backups().contains(it)))
+        Ok(backup.filter(|it| it.from < it.to && !self.log.backups().contains(it)))
     }
 
-    /// Estimates the bytes that [`Log::set_aside`] would write.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the call can be repeated.
-    pub async fn backup_len(&self, from: Offset) -> Result<u64, DiskError> {
-        if !self.is_partly_recovered() {
-            return Ok(self.estimate_len(from..self.ack_end()));
+    pub(super) async fn backup_len(&self, from: Offset) -> Result<u64, DiskError> {
+        if !self.log.is_partly_recovered() {
+            return Ok(self.log.estimate_len(from..self.log.ack_end()));
         }
-        let runs = self.journal_runs().into_iter();
+        let runs = Salvage::new(self.log).journal_runs().into_iter();
         let runs = runs.filter(|(offsets, _)| offsets.end > from);
         let mut len = runs.map(|(_, len)| len as u64).sum();
-        let disk = &self.shared.storage.disk;
+        let disk = &self.log.storage().disk;
         for base in self.files_from(from).await? {
             len += disk
-                .open(&self.path(base), OpenMode::Read)
+                .open(&self.log.path(base), OpenMode::Read)
                 .await?
                 .len()
                 .await?;
@@ -165,7 +161,7 @@ impl<D: Disk> Log<D> {
 
     /// Lists the segment files that can have records from `from` on.
     async fn files_from(&self, from: Offset) -> Result<Vec<Offset>, DiskError> {
-        let mut files = self.segment_files().await?;
+        let mut files = Salvage::new(self.log).segment_files().await?;
         files.drain(..files.partition_point(|it| *it <= from).saturating_sub(1));
         Ok(files)
     }
@@ -180,22 +176,19 @@ impl<D: Disk> Log<D> {
             pending.extend_from_slice(frames);
             if pending.len() >= READ_LEN {
                 let len = pending.len() - pending.len() % BLOCK_LEN;
-                self.shared
-                    .storage
+                self.log
+                    .storage()
                     .write_blocks(file, (at, pending.drain(..len).collect()))
                     .await?;
                 at = at.plus(len);
             }
             Ok(())
         };
-        match self.is_partly_recovered() {
+        match self.log.is_partly_recovered() {
             true => self.copy_from_files(backup.from, &mut write).await?,
             false => self.copy_readable(backup, &mut write).await?,
         }
-        self.shared
-            .storage
-            .write_blocks(file, (at, pending))
-            .await?;
+        self.log.storage().write_blocks(file, (at, pending)).await?;
         file.sync().await
     }
 
@@ -206,7 +199,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), DiskError> {
         let mut next = backup.from;
         while next < backup.to {
-            let runs = match self.read_for_replica(next, READ_LEN, backup.to).await {
+            let runs = match self.log.read_for_replica(next, READ_LEN, backup.to).await {
                 Err(ReadError::Disk(error)) if !error.is_not_found() => return Err(error),
                 Err(ReadError::Damaged { .. }) => {
                     next = self.copy_beside_damage(next..backup.to, write).await?;
@@ -214,8 +207,8 @@ impl<D: Disk> Log<D> {
                 }
                 runs => runs.unwrap_or_default(),
             };
-            let next_block = || self.offset_after(&self.block_range(next)?);
-            let next_segment = || Some(self.shared.state.borrow().segments.containing(next)?.end);
+            let next_block = || self.log.offset_after(&self.log.block_range(next)?);
+            let next_segment = || Some(self.log.state().segments.containing(next)?.end);
             let end = runs
                 .last()
                 .map(|run| run.next)
@@ -236,19 +229,21 @@ impl<D: Disk> Log<D> {
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<Offset, DiskError> {
         let segment_end = self
-            .shared
-            .state
-            .borrow()
+            .log
+            .state()
             .segments
             .containing(offsets.start)
             .map(|it| it.end);
         let end = segment_end
             .map_or(offsets.end, |it| it.min(offsets.end))
-            .min(self.written_end());
-        let next = match self.read_from_file(offsets.start..end).await? {
+            .min(self.log.written_end());
+        let next = match Salvage::new(self.log)
+            .read_from_file(offsets.start..end)
+            .await?
+        {
             Ok(frames) => {
                 write(&frames).await?;
-                let last = Frame::iter_stored(&frames, self.shared.id.checksum_seed()).last();
+                let last = Frame::iter_stored(&frames, self.log.id().checksum_seed()).last();
                 last.map_or(end, |it| it.next_offset())
             }
             Err(gap) => gap.end,
@@ -261,10 +256,11 @@ impl<D: Disk> Log<D> {
         from: Offset,
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        let journaled = self.journaled_frames(from..Offset(u64::MAX), usize::MAX);
+        let salvage = Salvage::new(self.log);
+        let journaled = salvage.journaled_frames(from..Offset(u64::MAX), usize::MAX);
         let mut journaled = journaled.await?.intact;
         for base in self.files_from(from).await? {
-            let mut frames = self.intact_frames(base).await?;
+            let mut frames = salvage.intact_frames(base).await?;
             while let Some(frame) = frames.next().await? {
                 let end = frame.header().next_offset();
                 // The journal fills the gaps of the files.

@@ -6,6 +6,8 @@
 //! **Invariant:** leader epochs are kept from the log start offset.
 
 use super::Log;
+use super::producer_history::ProducerHistory;
+use super::truncate::Truncator;
 use crate::disk::{Disk, DiskError};
 use crate::planted::{Planted, is_planted};
 use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
@@ -29,7 +31,7 @@ impl<D: Disk> Log<D> {
     /// Returns the first offset that is served from this disk.
     #[must_use]
     pub fn local_start(&self) -> Offset {
-        self.shared.state.borrow().local_start()
+        self.state().local_start()
     }
 
     /// Returns the end of the records that compaction has replaced in the bucket. Consumers must not
@@ -45,39 +47,35 @@ impl<D: Disk> Log<D> {
     /// Returns the latest known state of the partition in the bucket.
     #[must_use]
     pub fn tier(&self) -> TierState {
-        self.shared.state.borrow().tiering.head()
+        self.state().tiering.head()
     }
 
     /// Records a committed head, unless a later one is known. The log must agree with the head at
     /// all offsets that both contain. The next maintenance stores it, adopts its log start offset
     /// and evicts segments.
     pub fn set_tier(&self, head: TierState) {
-        let is_new = self.shared.state.borrow_mut().tiering.advance_head(head);
+        let is_new = self.state_mut().tiering.advance_head(head);
         if is_new {
-            self.shared.watch.notify();
+            self.notify();
         }
     }
 
     /// Suspends or resumes eviction, for a bucket that may no longer have the known head's objects.
     /// The next maintenance stores the change, because the local records may be the only copy.
     pub fn set_eviction_suspended(&self, is_suspended: bool) {
-        self.shared
-            .state
-            .borrow_mut()
-            .tiering
-            .set_suspended(is_suspended);
+        self.state_mut().tiering.set_suspended(is_suspended);
     }
 
     /// Lets the next maintenance evict the due segments below `end`, which the caller has just found
     /// in the bucket. After the first call, the known head alone permits no eviction.
     pub fn confirm_eviction(&self, end: Offset) {
-        self.shared.state.borrow_mut().tiering.confirm(end);
+        self.state_mut().tiering.confirm(end);
     }
 
     /// Returns the end of the records that wait for [`Log::confirm_eviction`], if there are any.
     #[must_use]
     pub fn unconfirmed_eviction(&self) -> Option<Offset> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let start = state.tiering.confirmed_end()?.max(state.local_start());
         Some(state.tiering.due_end()).filter(|end| start < *end && *end <= self.evictable_end())
     }
@@ -85,7 +83,7 @@ impl<D: Disk> Log<D> {
     /// Returns whether eviction is suspended.
     #[must_use]
     pub fn is_eviction_suspended(&self) -> bool {
-        self.shared.state.borrow().tiering.is_suspended()
+        self.state().tiering.is_suspended()
     }
 
     /// Returns the end of the records that may be uploaded. They are committed and durable, and
@@ -107,7 +105,7 @@ impl<D: Disk> Log<D> {
     /// below it, the bucket may hold values whose tombstones this log has dropped.
     #[must_use]
     pub fn precompacted_end(&self) -> Offset {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let Some(recorded_end) = state.tiering.recorded_compacted_end() else {
             return self.compacted_end();
         };
@@ -120,29 +118,25 @@ impl<D: Disk> Log<D> {
     /// Returns the bound of [`Log::retain_from`].
     #[must_use]
     pub fn retained_from(&self) -> Offset {
-        self.shared.state.borrow().cleanup.retain_from()
+        self.state().cleanup.retain_from()
     }
 
     /// Allows eviction below `offset` even where [`Log::retain_from`] prevents deletion. A follower
     /// deletes only what its leader has deleted, but evicts independently.
     pub fn evict_below(&self, offset: Offset) {
-        self.shared
-            .state
-            .borrow_mut()
-            .tiering
-            .allow_eviction(offset);
+        self.state_mut().tiering.allow_eviction(offset);
     }
 
     /// Returns the local start after any running eviction, or `None` if more may follow.
     pub async fn final_local_start(&self) -> Option<Offset> {
-        let _guard = self.shared.changes_gate.enter().await;
+        let _guard = self.changes_gate().enter().await;
         (!self.settings().tiers()).then(|| self.local_start())
     }
 
     /// Returns the offset of [`Log::tiered_start`] without I/O.
     #[must_use]
     pub fn tiered_boundary(&self) -> Option<Offset> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         // Only evicted records were validated in the bucket, and a reassignment removes this log.
         let covered = self.evictable_end().min(state.local_start());
         let sealed = state.segments.iter().take_while(|it| it.is_sealed());
@@ -157,11 +151,11 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`DiskError`] if a footer cannot be read.
     pub async fn tiered_start(&self) -> Result<Option<TieredStart>, DiskError> {
-        let _guard = self.shared.changes_gate.enter().await;
+        let _guard = self.changes_gate().enter().await;
         let Some(at) = self.tiered_boundary() else {
             return Ok(None);
         };
-        let producers = self.producers_before(at).await?;
+        let producers = ProducerHistory::new(self).producers_before(at).await?;
         let mut epochs = self.leader_epochs();
         epochs.truncate_end(at);
         Ok(producers.map(|producers| TieredStart {
@@ -179,27 +173,28 @@ impl<D: Disk> Log<D> {
     pub async fn restore_tiered(&self, mut start: TieredStart) -> Result<(), ChangeError> {
         let end = start.producers.offset;
         start.epochs.truncate_end(end);
-        self.restart(StartFile {
-            log_start: start.log_start.min(end),
-            deleted: Some(DeletedSegmentsState {
-                epochs: start.epochs,
-                ..start.producers.into()
-            }),
-            tier: Some(StoredTier {
-                head: start.tier,
-                evicted_to: end,
-                precompacted_end: Offset::ZERO,
-                is_suspended: false,
-            }),
-            ..StartFile::default()
-        })
-        .await
+        Truncator::new(self)
+            .restart(StartFile {
+                log_start: start.log_start.min(end),
+                deleted: Some(DeletedSegmentsState {
+                    epochs: start.epochs,
+                    ..start.producers.into()
+                }),
+                tier: Some(StoredTier {
+                    head: start.tier,
+                    evicted_to: end,
+                    precompacted_end: Offset::ZERO,
+                    is_suspended: false,
+                }),
+                ..StartFile::default()
+            })
+            .await
     }
 
     /// Returns the offset below which the bucket can replace the local records.
     pub(super) fn evictable_end(&self) -> Offset {
         let end = self.tier().end;
-        let allowed = self.shared.state.borrow().tiering.evict_below();
+        let allowed = self.state().tiering.evict_below();
         let is_suspended = self.is_eviction_suspended();
         match self.settings().tiers() && !is_suspended && self.precompacted_end() <= end {
             true => end.min(self.retained_from().max(allowed)),

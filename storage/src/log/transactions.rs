@@ -1,4 +1,4 @@
-//! Transactions in a partition's log: appends verified with the coordinator, transaction markers,
+//! Transactions in a partition's log: verification with the coordinator, checks of markers,
 //! and the metadata for `read_committed` consumers.
 //!
 //! | caller | methods |

@@ -20,19 +20,23 @@ use std::rc::Rc;
 /// A smaller segment is scanned with one read, so it gets no checkpoint.
 const MIN_SEGMENT_LEN: u64 = 128 << 10;
 
-impl<D: Disk> Log<D> {
-    /// Prepares a [confirmed](Log::confirm_last_write) log for a quick recovery. It accepts no
-    /// appends afterwards.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the next recovery then scans the active segment.
-    pub async fn checkpoint(&self) -> Result<(), DiskError> {
+/// Writes the checkpoint of a log that is being closed.
+pub(in crate::log) struct Checkpointer<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> Checkpointer<'a, D> {
+    pub(in crate::log) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
+    pub(in crate::log) async fn checkpoint(&self) -> Result<(), DiskError> {
         let _guards = (
-            self.shared.device_gate.enter().await,
-            self.shared.prealloc_gate.enter().await,
+            self.log.device_gate().enter().await,
+            self.log.prealloc_gate().enter().await,
         );
         let (base, len, end) = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.log.state_mut();
             let is_healthy = state.health.is_intact() && state.damage.suspects().is_empty();
             let is_complete = |it: &&Segment| {
                 matches!(it.stage, Stage::Open) && it.has_file && it.end == state.appender.in_log()
@@ -52,9 +56,9 @@ impl<D: Disk> Log<D> {
             });
             (last.base, len, end)
         };
-        let storage = &self.shared.storage;
+        let storage = self.log.storage();
         if let Some(end) = end {
-            let path = self.shared.dir.join(CHECKPOINT_FILE);
+            let path = self.log.dir().join(CHECKPOINT_FILE);
             let file = storage
                 .disk
                 .open(&path, OpenMode::CreateNew(Durability::OnSync))
@@ -62,10 +66,10 @@ impl<D: Disk> Log<D> {
             return file.write_at(&storage.page_of(end.bytes()), 0).await;
         }
         // A scan also reads the space that was prepared for further writes.
-        let file = self.file(base, AccessMode::WriteOnSync).await?;
+        let file = self.log.file(base, AccessMode::WriteOnSync).await?;
         if file.len().await? > MIN_SEGMENT_LEN {
             file.truncate(len).await?;
-            self.shared.state.borrow_mut().space = Space::of_file(len);
+            self.log.state_mut().space = Space::of_file(len);
         }
         Ok(())
     }

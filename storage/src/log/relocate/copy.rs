@@ -98,7 +98,7 @@ impl<D: Disk> LogCopy<D> {
 
     /// Durably copies the files that are neither segments nor disposable.
     pub(super) async fn copy_other_files(&self) -> Result<(), DiskError> {
-        let (disk, dir) = (&self.log.shared.storage.disk, &self.log.shared.dir);
+        let (disk, dir) = (&self.log.storage().disk, self.log.dir());
         for entry in disk.list(dir).await? {
             let name = entry.name;
             let is_disposable = name.ends_with(SPARE_SUFFIX) || name.ends_with(CLEAN_SUFFIX);
@@ -128,7 +128,7 @@ impl<D: Disk> LogCopy<D> {
         }
         let file = StartFile {
             generation: *self.generation.insert(random_generation()),
-            ..self.log.shared.state.borrow().start_file()
+            ..self.log.state().start_file()
         };
         self.target
             .replace_start_file(&self.dir, id.checksum_seed(), &file)
@@ -137,7 +137,7 @@ impl<D: Disk> LogCopy<D> {
 
     pub(super) fn progress(&self) -> MoveProgress {
         let mut progress = MoveProgress::default();
-        for segment in self.log.shared.state.borrow().segments.iter() {
+        for segment in self.log.state().segments.iter() {
             let len = self.length(segment, Position::block_floor);
             let copied = self.copied.get(&self.log.key_of(segment));
             let copied = copied.map_or(0, |copied| len.min(*copied));
@@ -174,7 +174,7 @@ impl<D: Disk> LogCopy<D> {
             if throttle(chunk, self.progress()).await.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
-            let source = &self.log.shared.storage.scheduler;
+            let source = &self.log.storage().scheduler;
             let permit = source.admit(class, chunk as usize).await;
             let Some(page) = self.read(key, at, chunk as usize).await? else {
                 break;
@@ -201,8 +201,7 @@ impl<D: Disk> LogCopy<D> {
             Ok(None) => return Ok(None),
             Err(error) => Err(error),
         };
-        if !self.log.is_current(key) || self.log.shared.state.borrow().health.truncation().is_some()
-        {
+        if !self.log.is_current(key) || self.log.state().health.truncation().is_some() {
             return Ok(None);
         }
         match read? {
@@ -216,7 +215,7 @@ impl<D: Disk> LogCopy<D> {
     }
 
     fn lengths(&self, end: fn(Position) -> Position) -> BTreeMap<SegmentKey, u64> {
-        let state = self.log.shared.state.borrow();
+        let state = self.log.state();
         let files = state.segments.iter().filter(|segment| segment.has_file);
         files
             .map(|it| (self.log.key_of(it), self.length(it, end)))
@@ -225,7 +224,7 @@ impl<D: Disk> LogCopy<D> {
 
     /// Returns the written length of a segment's file, without preallocated space.
     fn length(&self, segment: &Segment, end: fn(Position) -> Position) -> u64 {
-        let state = self.log.shared.state.borrow();
+        let state = self.log.state();
         let written = state.appender.written();
         match segment.stage {
             Stage::Sealed {

@@ -58,15 +58,13 @@ impl<D: Disk> LogMove<D> {
         log.check_writable()?;
         let target = &self.target.shared;
         assert!(
-            log.shared.storage.root != target.root,
+            log.storage().root != target.root,
             "a log moves to another directory"
         );
         let copy = LogCopy::new(log.clone(), Rc::clone(target));
         self.target.discard_copy(log.id()).await?;
         target.disk.create_dir_all(&copy.dir).await?;
-        log.shared
-            .stop_requests
-            .set(log.shared.stop_requests.get() + 1);
+        log.compaction().suspend();
         self.copies.push(copy);
         Ok(())
     }
@@ -136,9 +134,7 @@ impl<D: Disk> LogMove<D> {
 impl<D: Disk> Drop for LogMove<D> {
     fn drop(&mut self) {
         for LogCopy { log, .. } in &self.copies {
-            log.shared
-                .stop_requests
-                .set(log.shared.stop_requests.get() - 1);
+            log.compaction().resume();
         }
     }
 }
@@ -177,12 +173,7 @@ impl<D: Disk> CopiedMove<D> {
         let copies = &self.0.log_move.copies;
         if is_planted(Planted::MoveRemovesSourceFirst) {
             for LogCopy { log, .. } in copies {
-                let _ = log
-                    .shared
-                    .storage
-                    .disk
-                    .remove_dir_all(&log.shared.dir)
-                    .await;
+                let _ = log.storage().disk.remove_dir_all(log.dir()).await;
             }
         }
         let recorded = record.await;

@@ -15,28 +15,28 @@ pub(super) struct Pause<D: Disk> {
 impl<D: Disk> Pause<D> {
     /// Waits until the files contain every durable frame and no task changes them.
     pub(super) async fn begin(log: &Log<D>) -> Result<Self, ChangeError> {
-        let (shared, guards) = (&log.shared, vec![log.without_compaction().await]);
+        let guards = vec![log.compaction().exclude().await];
         let mut pause = Self {
             log: log.clone(),
             guards,
         };
-        shared.state.borrow_mut().write_mode.begin_pause();
-        if let Some(journal) = shared.storage.journal() {
+        log.state_mut().write_mode.begin_pause();
+        if let Some(journal) = log.storage().journal() {
             journal.dequeue(log);
         }
         // A busy writer never releases the gate.
         let parked = async {
-            while !shared.state.borrow().write_mode.is_parked() {
+            while !log.state().write_mode.is_parked() {
                 log.changed().await;
             }
         };
-        let entered = async { pause.guards.push(shared.device_gate.enter().await) };
+        let entered = async { pause.guards.push(log.device_gate().enter().await) };
         either(parked, entered).await;
         while log.depends_on_journal() && !log.is_latched() {
             log.drain_up_to(1, LastBlock::Write).await;
         }
-        pause.guards.push(shared.prealloc_gate.enter().await);
-        pause.guards.push(shared.changes_gate.enter().await);
+        pause.guards.push(log.prealloc_gate().enter().await);
+        pause.guards.push(log.changes_gate().enter().await);
         log.check_writable()?;
         match log.depends_on_journal() {
             true => Err(Latch::Full.into()),
@@ -47,12 +47,12 @@ impl<D: Disk> Pause<D> {
 
 impl<D: Disk> Drop for Pause<D> {
     fn drop(&mut self) {
-        let shared = &self.log.shared;
-        shared.state.borrow_mut().write_mode.resume();
+        let log = &self.log;
+        log.state_mut().write_mode.resume();
         self.guards.clear();
-        if shared.state.borrow().has_unwritable_frames() && !shared.device_gate.is_locked() {
-            self.log.roll_back();
+        if log.state().has_unwritable_frames() && !log.device_gate().is_locked() {
+            log.roll_back();
         }
-        shared.watch.notify();
+        log.notify();
     }
 }
