@@ -223,6 +223,18 @@ impl Segment {
             .expect("an unsealed segment has its index in memory");
         Rc::make_mut(index)
     }
+
+    /// Returns the position and the length of the footer, if the segment is sealed.
+    pub(crate) const fn footer(&self) -> Option<(Position, u32)> {
+        match self.stage {
+            Stage::Sealed {
+                footer_at,
+                footer_len,
+                ..
+            } => Some((footer_at, footer_len)),
+            _ => None,
+        }
+    }
 }
 
 /// Pairs each segment with the time from which its age counts, which is its newest timestamp.

@@ -138,7 +138,7 @@ impl<D: Disk> Log<D> {
     /// shows; the rest have no effect.
     pub fn append_replica(&self, now: Timestamp, run: &ReplicaRun) -> Result<(), ReplicaError> {
         let (appended, acknowledged) = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             let before = state.ack_end();
             let appended = state.append_replica(now, run);
             (appended, state.ack_end() != before)
@@ -153,7 +153,7 @@ impl<D: Disk> Log<D> {
     /// [`Log::changed`] resolves when the caller should check again.
     #[must_use]
     pub fn has_room(&self, len: usize) -> bool {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state.health.is_latched() || state.has_room(len)
     }
 
@@ -179,7 +179,7 @@ impl<D: Disk> Log<D> {
         append: impl FnOnce(&mut State<D>) -> Result<Appended, AppendError>,
     ) -> Result<Appended, AppendError> {
         let (appended, acknowledged) = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             let before = state.ack_end();
             let appended = append(&mut state)?;
             (appended, state.ack_end() != before)

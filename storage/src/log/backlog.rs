@@ -98,7 +98,7 @@ impl<D: Disk> Log<D> {
         if let Some((page, run)) = self.shared.tail.borrow().find(range.start) {
             return select(page.as_ref(), run);
         }
-        let (state, mut found) = (self.shared.state.borrow(), None);
+        let (state, mut found) = (self.state(), None);
         // Selecting nothing avoids the copy.
         state.appender.copy_buffered(range.start, |bytes, run| {
             found = select(bytes, run);

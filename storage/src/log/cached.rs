@@ -25,7 +25,7 @@ impl<D: Disk> Log<D> {
     /// [`Log::changed`] resolves when this ends.
     #[must_use]
     pub fn may_delay_write(&self) -> bool {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let (appender, settings) = (&state.appender, &state.settings);
         let accepted = appender.accepted();
         state.has_small_cached_write()
@@ -40,7 +40,7 @@ impl<D: Disk> Log<D> {
     /// Returns the time until `flush.ms` expires for the oldest frame that is not durable.
     #[must_use]
     pub fn time_to_flush(&self, now: Timestamp) -> Duration {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let age = now
             .0
             .saturating_sub(state.unsynced.since().unwrap_or(now).0);
@@ -51,7 +51,7 @@ impl<D: Disk> Log<D> {
     /// Writes the pending frames, unless another task has written those below `end`, and flushes
     /// if `flush.ms` is about to expire. Frames that arrive meanwhile stay pending.
     pub async fn write_delayed(&self, end: Offset, now: Timestamp) {
-        self.shared.state.borrow_mut().advance_clock(now);
+        self.state_mut().advance_clock(now);
         let _guard = self.shared.device_gate.enter().await;
         if self.written_end() >= end {
             return;
@@ -61,7 +61,7 @@ impl<D: Disk> Log<D> {
             return;
         }
         let is_due = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             state.has_unsynced_writes()
                 && state
                     .unsynced

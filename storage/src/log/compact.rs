@@ -17,7 +17,7 @@ use crate::disk::{Disk, DiskError, File};
 use crate::footer::Footer;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
-use crate::segment::{Segment, SegmentEndState, Stage};
+use crate::segment::{Segment, SegmentEndState};
 use crate::watch::{Gate, GateGuard, yield_now};
 use crate::{ReadError, producers};
 use millrace_model::{Compression, Frame, FrameFilter, Offset, Timestamp};
@@ -363,12 +363,7 @@ impl<'a, D: Disk> Compactor<'a, D> {
         &self,
         segment: &Segment,
     ) -> Result<SegmentEndState, EarlyExit> {
-        let Stage::Sealed {
-            footer_at,
-            footer_len,
-            ..
-        } = segment.stage
-        else {
+        let Some((footer_at, footer_len)) = segment.footer() else {
             panic!("only sealed segments are compacted");
         };
         let file = self.log.open_version(self.log.key_of(segment)).await?;

@@ -28,11 +28,13 @@ pub type CopyResult = Result<Vec<u8>, Gap>;
 /// Serves another replica's [`CopyRequest`].
 pub(super) struct CopyReader<'a, D: Disk> {
     log: &'a Log<D>,
+    salvage: Salvage<'a, D>,
 }
 
 impl<'a, D: Disk> CopyReader<'a, D> {
     pub(super) const fn new(log: &'a Log<D>) -> Self {
-        Self { log }
+        let salvage = Salvage::new(log);
+        Self { log, salvage }
     }
 
     pub(super) async fn read_copy(&self, request: &CopyRequest) -> CopyResult {
@@ -53,10 +55,7 @@ impl<'a, D: Disk> CopyReader<'a, D> {
             gap.cause = GapCause::Mismatch;
         }
         // Each read covers only one of the places in which frames are stored.
-        let mut boundaries = Salvage::new(self.log)
-            .segment_files()
-            .await
-            .map_err(failed)?;
+        let mut boundaries = self.salvage.segment_files().await.map_err(failed)?;
         boundaries.extend([
             self.log.ends().stored,
             self.log.written_end(),
@@ -64,7 +63,7 @@ impl<'a, D: Disk> CopyReader<'a, D> {
         ]);
         if self.log.is_partly_recovered() {
             boundaries.extend(
-                Salvage::new(self.log)
+                self.salvage
                     .journal_runs()
                     .iter()
                     .map(|(offsets, _)| offsets.start),
@@ -109,16 +108,13 @@ impl<'a, D: Disk> CopyReader<'a, D> {
     ) -> Result<CopyResult, DiskError> {
         let end = self.log.ack_end();
         if self.log.is_partly_recovered() && offsets.start >= end {
-            return match Salvage::new(self.log)
-                .read_from_file(offsets.clone())
-                .await?
-            {
+            return match self.salvage.read_from_file(offsets.clone()).await? {
                 Ok(copy) => Ok(Ok(copy)),
                 Err(gap) => self.read_from_journal(offsets, gap).await,
             };
         }
         if self.log.has_damage() && offsets.start < self.log.written_end() {
-            return Salvage::new(self.log).read_from_file(offsets).await;
+            return self.salvage.read_from_file(offsets).await;
         }
         let runs = match request.anchor {
             Some(_) => {
@@ -131,7 +127,7 @@ impl<'a, D: Disk> CopyReader<'a, D> {
         let runs = match runs {
             Err(ReadError::Disk(error)) => return Err(error),
             Err(ReadError::Damaged { .. }) => {
-                return Salvage::new(self.log).read_from_file(offsets).await;
+                return self.salvage.read_from_file(offsets).await;
             }
             runs => runs.unwrap_or_default(),
         };
@@ -152,9 +148,7 @@ impl<'a, D: Disk> CopyReader<'a, D> {
         mut gap: Gap,
     ) -> Result<CopyResult, DiskError> {
         let (mut next, mut copy) = (offsets.start, Vec::new());
-        let journaled = Salvage::new(self.log)
-            .journaled_frames(offsets, READ_LEN)
-            .await?;
+        let journaled = self.salvage.journaled_frames(offsets, READ_LEN).await?;
         if journaled.unreadable.iter().any(|it| it.contains(&next)) {
             gap.cause = GapCause::Unreadable;
         }

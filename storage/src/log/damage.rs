@@ -212,9 +212,7 @@ impl<'a, D: Disk> Repair<'a, D> {
             }
         })?;
         // Damage that could not be repaired keeps the log latched.
-        self.log
-            .latch_reason()
-            .map_or(Ok(()), |latch| Err(latch.into()))
+        self.log.check_unlatched()
     }
 
     /// Ends a repair after which damage may remain, and loads the segments in `copied`.

@@ -25,7 +25,7 @@ impl<D: Disk> Log<D> {
     /// Returns the key of the segment at `base`. A segment that was abandoned before it was written
     /// has version 0.
     pub(super) fn key(&self, base: Offset) -> SegmentKey {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         SegmentKey {
             log: self.shared.number.get(),
             base,
@@ -70,9 +70,7 @@ impl<D: Disk> Log<D> {
         // offset or the segment list reflects the outcome.
         let is_missing = opened.as_ref().is_err_and(DiskError::is_not_found);
         while self
-            .shared
-            .state
-            .borrow()
+            .state()
             .segments
             .is_being_replaced(key.base, is_missing)
         {
@@ -90,7 +88,7 @@ impl<D: Disk> Log<D> {
 
     /// Whether `key` identifies the current version of an existing segment.
     pub(super) fn is_current(&self, key: SegmentKey) -> bool {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let segment = state.segments.at(key.base);
         segment.is_some_and(|segment| self.key_of(segment) == key)
     }

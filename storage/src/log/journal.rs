@@ -38,7 +38,7 @@ impl<D: Disk> Log<D> {
     /// Whether the log has frames that the journal could take.
     #[must_use]
     pub fn can_join_journal(&self) -> bool {
-        self.shared.storage.journal().is_some() && self.shared.state.borrow().may_use_journal()
+        self.shared.storage.journal().is_some() && self.state().may_use_journal()
     }
 
     /// Whether the non-durable frames are queued for the journal or being written to it.
@@ -50,7 +50,7 @@ impl<D: Disk> Log<D> {
             journal.is_none_or(|journal| journal.has_failed())
         };
         let is_in_flight = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             state.appender.journaled() > state.appender.durable()
         };
         self.has_volatile() && (self.shared.is_queued.get() || is_in_flight && !has_failed())
@@ -63,26 +63,26 @@ impl<D: Disk> Log<D> {
 
     /// See [`Log::stream_writes`].
     pub(crate) fn streams_writes(&self) -> bool {
-        self.shared.state.borrow().write_mode.is_streaming()
+        self.state().write_mode.is_streaming()
     }
 
     /// Bytes of frames that are accepted, not written and not in the journal.
     #[must_use]
     pub fn volatile_bytes(&self) -> usize {
-        self.shared.state.borrow().appender.volatile_bytes()
+        self.state().appender.volatile_bytes()
     }
 
     /// Whether any accepted frames are not yet durable.
     #[must_use]
     pub fn has_volatile(&self) -> bool {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state.appender.durable() < state.appender.accepted().offset
     }
 
     /// Returns the size in blocks of a journal write with all non-durable frames, or `None` if
     /// there are none that the journal can take.
     pub(crate) fn journal_blocks(&self) -> Option<u32> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let len = HEADERS_LEN + state.appender.volatile_bytes();
         let blocks = u32::try_from(len.div_ceil(crate::disk::BLOCK_LEN)).ok()?;
         state.may_use_journal().then_some(blocks)
@@ -91,7 +91,7 @@ impl<D: Disk> Log<D> {
     /// Appends a copy of the non-durable frames to `out`, and describes them as a run. The log must
     /// have [`Log::journal_blocks`].
     pub(crate) fn copy_for_journal(&self, out: &mut Vec<u8>) -> (JournalRun, Arc<LogProgress>) {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state.appender.copy_unjournaled(out);
         let run = JournalRun {
             log: self.shared.id,
@@ -110,7 +110,7 @@ impl<D: Disk> Log<D> {
     /// Records that the frames of [`Log::copy_for_journal`] have a place in a write. The log must
     /// not have changed in between.
     pub(crate) fn mark_journaled(&self) {
-        self.shared.state.borrow_mut().appender.mark_journaled();
+        self.state_mut().appender.mark_journaled();
     }
 
     /// Notifies the log that a run, whose frames are at `range` in `page`, has a place in a write.
@@ -133,7 +133,7 @@ impl<D: Disk> Log<D> {
     /// Notifies the log that a run is durable.
     pub(crate) fn on_run_durable(&self, run: &JournalRun) {
         {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             if state.journal.generation() != run.generation {
                 // The log was truncated in the meantime.
                 return;
@@ -155,12 +155,12 @@ impl<D: Disk> Log<D> {
 
     /// Returns the log's generation, or 0 if it has not used the journal.
     pub(super) fn generation(&self) -> u32 {
-        self.shared.state.borrow().journal.generation()
+        self.state().journal.generation()
     }
 
     /// Makes the log's further runs belong to `generation`.
     pub(super) fn enter_generation(&self, generation: u32) {
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         let (journal, in_log) = (self.shared.storage.journal(), state.appender.in_log());
         let progress = journal.map(|it| it.mark_opened(self.shared.id, generation, in_log));
         state.journal.enter(generation, progress);

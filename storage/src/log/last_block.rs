@@ -40,7 +40,7 @@ impl<D: Disk> Log<D> {
     /// must pass a later offset to [`Log::write_delayed`] within [`Log::time_to_flush`].
     #[must_use]
     pub fn deferred_from(&self) -> Option<Offset> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let deferred = state
             .unsynced
             .deferred()
@@ -51,7 +51,7 @@ impl<D: Disk> Log<D> {
     /// Syncs the written frames whose `flush.ms` is about to expire. The caller holds the device gate.
     pub(super) async fn sync_due(&self) -> Result<(), DiskError> {
         let can_wait = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             state
                 .unsynced
                 .deferred()
@@ -66,7 +66,7 @@ impl<D: Disk> Log<D> {
     /// Writes the deferred block, if there is one. The caller holds the device gate.
     pub(super) async fn write_deferred(&self) -> Result<(), DiskError> {
         let (written, page) = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             if state.unsynced.deferred().is_none() {
                 return Ok(());
             }
@@ -77,7 +77,7 @@ impl<D: Disk> Log<D> {
         self.claim(at, page.as_ref().len()).await;
         let file = self.file(written.segment, AccessMode::WriteOnSync).await?;
         file.write_at(&page, at.0).await?;
-        self.shared.state.borrow_mut().unsynced.set_deferred(None);
+        self.state_mut().unsynced.set_deferred(None);
         self.shared.tail.borrow_mut().mark_written(written.offset);
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::frames::Run;
 use crate::index::{BlockSpan, Index};
 use crate::position::Position;
 use crate::scan::{FrameSummary, Item, Scanner, Step, Stop};
-use crate::segment::{Segment, Stage};
+use crate::segment::Segment;
 use crate::{IoClass, ReadError};
 use millrace_model::{FRAME_ALIGN, Offset};
 use std::cell::Cell;
@@ -71,7 +71,7 @@ impl<D: Disk> Log<D> {
     /// Locates the block that contains `offset`, if its segment's index is in memory and the block
     /// has been written.
     pub(super) fn block_range(&self, offset: Offset) -> Option<BlockRange> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let segment = state.segments.containing(offset)?;
         let data_end = written_data_end(&state, segment);
         let span = segment.index.as_ref()?.block_of(offset, data_end)?;
@@ -103,7 +103,7 @@ impl<D: Disk> Log<D> {
         bytes: usize,
         is_excluded: impl Fn(BlockKey, Position) -> bool,
     ) -> BlockRange {
-        let (state, storage) = (self.shared.state.borrow(), &self.shared.storage);
+        let (state, storage) = (self.state(), &self.shared.storage);
         let Some(segment) = state.segments.at(block_range.key.segment.base) else {
             return block_range;
         };
@@ -133,7 +133,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the first offset after these blocks.
     pub(super) fn offset_after(&self, block_range: &BlockRange) -> Option<Offset> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let segment = state.segments.at(block_range.key.segment.base)?;
         let next = segment
             .index
@@ -192,7 +192,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the error for an `offset` that truncation or retention has removed.
     fn removed_error(&self, offset: Offset) -> ReadError {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let (start, end) = (state.log_start, state.ack_end());
         ReadError::OutOfRange { offset, start, end }
     }
@@ -273,7 +273,7 @@ impl<D: Disk> Log<D> {
     /// Whether a truncation changed the segment's file during the read, which explains an apparent
     /// corruption. Waits for a truncation in progress.
     async fn was_truncated(&self, key: SegmentKey) -> bool {
-        while self.shared.state.borrow().health.is_truncation_pending() {
+        while self.state().health.is_truncation_pending() {
             self.changed().await;
         }
         !self.is_current(key)
@@ -322,7 +322,7 @@ impl<D: Disk> Log<D> {
             let index = self.read_index(&segment).await?;
             // If the segment was replaced in the meantime, this index is stale.
             if self.is_current(self.key_of(&segment))
-                && let Some(segment) = self.shared.state.borrow_mut().segments.at_mut(segment.base)
+                && let Some(segment) = self.state_mut().segments.at_mut(segment.base)
             {
                 segment.index = index.map(Rc::new);
             }
@@ -332,19 +332,14 @@ impl<D: Disk> Log<D> {
 
     /// Returns the segment that contains `offset` if its index is not loaded.
     fn unindexed_segment(&self, offset: Offset) -> Option<Segment> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let segment = state.segments.containing(offset)?;
         (segment.is_sealed() && segment.index.is_none()).then(|| segment.clone())
     }
 
     /// Reads the index from a sealed segment's footer. Returns `None` if the segment has changed.
     async fn read_index(&self, segment: &Segment) -> Result<Option<Index>, ReadError> {
-        let Stage::Sealed {
-            footer_at,
-            footer_len,
-            ..
-        } = segment.stage
-        else {
+        let Some((footer_at, footer_len)) = segment.footer() else {
             panic!("an unsealed segment has its index in memory");
         };
         let Some(file) = self.open_version(self.key_of(segment)).await? else {

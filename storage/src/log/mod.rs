@@ -272,21 +272,21 @@ impl<D: Disk> Log<D> {
     /// producer.
     #[must_use]
     pub fn is_in_sequence(&self, stamp: &ProducerStamp) -> bool {
-        self.shared.state.borrow().producers.is_in_sequence(stamp)
+        self.state().producers.is_in_sequence(stamp)
     }
 
     /// Returns the base offset of the batch with this stamp, if it is one of the producer's
     /// remembered batches.
     #[must_use]
     pub fn offset_of_batch(&self, stamp: &ProducerStamp) -> Option<Offset> {
-        self.shared.state.borrow().producers.offset_of_batch(stamp)
+        self.state().producers.offset_of_batch(stamp)
     }
 
     /// Whether frames are pending and no task is writing. If so, the caller should spawn
     /// [`Log::write_pending`].
     #[must_use]
     pub fn needs_writer(&self) -> bool {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         !state.health.is_latched()
             && state.appender.has_pending()
             && !self.shared.device_gate.is_locked()
@@ -295,44 +295,44 @@ impl<D: Disk> Log<D> {
     /// The first offset that can be read, from the disk or from the bucket.
     #[must_use]
     pub fn log_start(&self) -> Offset {
-        self.shared.state.borrow().log_start
+        self.state().log_start
     }
 
     /// Returns the offset below which all records are durable.
     #[must_use]
     pub fn durable_end(&self) -> Offset {
-        self.shared.state.borrow().appender.durable()
+        self.state().appender.durable()
     }
 
     /// Returns the offset below which all records are durable in the log's own files.
     fn in_log_end(&self) -> Offset {
-        self.shared.state.borrow().appender.in_log()
+        self.state().appender.in_log()
     }
 
     /// The offset that the next record gets.
     #[must_use]
     pub fn accepted_end(&self) -> Offset {
-        self.shared.state.borrow().appender.accepted().offset
+        self.state().appender.accepted().offset
     }
 
     /// Returns the offset below which records may be acknowledged: [`Log::durable_end`], or the
     /// accepted end with `write.caching`.
     #[must_use]
     pub fn ack_end(&self) -> Offset {
-        self.shared.state.borrow().ack_end()
+        self.state().ack_end()
     }
 
     /// Returns the end of the readable records, which never exceeds [`Log::ack_end`].
     #[must_use]
     pub fn readable_end(&self) -> Offset {
-        self.shared.state.borrow().readable_end()
+        self.state().readable_end()
     }
 
     /// Returns the end of the records written to files. With `write.caching` they may not be
     /// durable yet.
     #[must_use]
     pub fn written_end(&self) -> Offset {
-        self.shared.state.borrow().written_end()
+        self.state().written_end()
     }
 
     /// Resolves when [`Log::ack_end`], [`Log::written_end`], [`Log::readable_end`],
@@ -353,13 +353,13 @@ impl<D: Disk> Log<D> {
     /// Bytes of frames that are accepted and not written.
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
-        self.shared.state.borrow().appender.pending_bytes()
+        self.state().appender.pending_bytes()
     }
 
     /// Signals that space may be available again, so that the next append is attempted immediately.
     /// If it fails, the log reports a full disk again.
     pub fn on_space_available(&self) {
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         state.health.report_full(false);
         state.health.clear_full();
         drop(state);
@@ -369,7 +369,7 @@ impl<D: Disk> Log<D> {
     /// Returns the largest epoch with data that is not above `epoch`, and its end offset.
     #[must_use]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state
             .epochs
             .end_offset_for(epoch, state.appender.accepted().offset)
@@ -378,13 +378,13 @@ impl<D: Disk> Log<D> {
     /// Exempts this log from the shard's bound on producer state, so that producers on other logs
     /// cannot make its appends fail. Its producers still count toward the bound.
     pub fn admit_all_producers(&self) {
-        self.shared.state.borrow_mut().producer_share.exempt();
+        self.state_mut().producer_share.exempt();
     }
 
     /// Returns the producer of the oldest open transaction.
     #[must_use]
     pub fn oldest_transaction(&self) -> Option<ActiveProducer> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let open = state
             .producers
             .active()
@@ -395,28 +395,28 @@ impl<D: Disk> Log<D> {
     /// Returns the known idempotent producers, sorted by id.
     #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {
-        self.shared.state.borrow().producers.active().collect()
+        self.state().producers.active().collect()
     }
 
     /// Returns the largest timestamp in the log's segments. It may belong to a record that is not
     /// yet or no longer readable.
     #[must_use]
     pub fn max_timestamp(&self) -> Timestamp {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let largest = state.segments.iter().map(|segment| segment.max_timestamp);
         largest.max().unwrap_or(Timestamp::NONE)
     }
 
     /// Applies changed topic settings.
     pub fn apply_settings(&self, settings: Rc<TopicSettings>) {
-        self.shared.state.borrow_mut().apply_settings(settings);
+        self.state_mut().apply_settings(settings);
         self.shared.watch.notify();
     }
 
     /// Returns the topic settings that the log currently uses.
     #[must_use]
     pub fn settings(&self) -> Rc<TopicSettings> {
-        Rc::clone(&self.shared.state.borrow().settings)
+        Rc::clone(&self.state().settings)
     }
 
     /// The log's identity.
@@ -437,7 +437,7 @@ impl<D: Disk> Log<D> {
     /// Returns the log's statistics.
     #[must_use]
     pub fn stats(&self) -> LogStats {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let indexes = state.segments.iter().filter_map(|s| s.index.as_ref());
         let indexes: usize = indexes.map(|index| index.heap_bytes()).sum();
         LogStats {
@@ -461,14 +461,14 @@ impl<D: Disk> Log<D> {
 
     /// Latches the log permanently. The caller must hold the device gate.
     fn fail(&self, reason: &str) {
-        self.shared.state.borrow_mut().latch_permanently(reason);
+        self.state_mut().latch_permanently(reason);
         self.roll_back();
     }
 
     /// Latches the log permanently without holding the device gate. A write in flight completes,
     /// and the frames queued after it are dropped.
     fn latch_permanently(&self, reason: &str) {
-        self.shared.state.borrow_mut().latch_permanently(reason);
+        self.state_mut().latch_permanently(reason);
         match self.shared.device_gate.is_locked() {
             true => self.shared.watch.notify(),
             false => self.roll_back(),
@@ -477,20 +477,20 @@ impl<D: Disk> Log<D> {
 
     /// Rolls back the unwritten frames. No write may be in flight.
     fn roll_back(&self) {
-        self.shared.state.borrow_mut().roll_back_unacknowledged();
+        self.state_mut().roll_back_unacknowledged();
         self.after_rollback();
     }
 
     /// Truncates the tail cache after a rollback and wakes the waiters.
     fn after_rollback(&self) {
-        let end = self.shared.state.borrow().appender.submitted();
+        let end = self.state().appender.submitted();
         self.shared.tail.borrow_mut().truncate(end);
         self.shared.watch.notify();
     }
 
     /// Resumes appends and reads.
     fn end_truncation(&self) {
-        self.shared.state.borrow_mut().health.end_truncation();
+        self.state_mut().health.end_truncation();
         self.shared.watch.notify();
     }
 }

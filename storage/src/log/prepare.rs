@@ -30,7 +30,7 @@ impl<D: Disk> Log<D> {
         let Some((base, preparation)) = self.due_preparation() else {
             return;
         };
-        self.shared.state.borrow_mut().space.begin(preparation);
+        self.state_mut().space.begin(preparation);
         let prepared = self.prepare(base, preparation).await;
         let files = &self.shared.storage.files;
         if self.write_access() != AccessMode::WriteOnSync && files.is_over_half_full() {
@@ -38,7 +38,7 @@ impl<D: Disk> Log<D> {
             // a shard with many logs.
             files.close_handle(self.key(base), AccessMode::WriteOnSync);
         }
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         match prepared {
             Ok(()) => state.space.complete(preparation),
             Err(error) => {
@@ -56,7 +56,7 @@ impl<D: Disk> Log<D> {
     pub async fn reserve_segment(&self) {
         let _guard = self.shared.prealloc_gate.enter().await;
         let (base, len) = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             let base = state.appender.written().segment;
             let is_open = |it: &Segment| matches!(it.stage, Stage::Open) && it.has_file;
             if !state.segments.at(base).is_some_and(is_open) {
@@ -73,12 +73,12 @@ impl<D: Disk> Log<D> {
     /// that none is left running when the executor stops.
     pub(super) async fn stop_preallocation(&self) {
         let _guard = self.shared.prealloc_gate.enter().await;
-        self.shared.state.borrow_mut().space.suspend();
+        self.state_mut().space.suspend();
     }
 
     /// Returns the active segment and the preparation that is due in it.
     fn due_preparation(&self) -> Option<(Offset, Preparation)> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let base = state.appender.written().segment;
         let segment = state.segments.at(base)?;
         let is_open = matches!(segment.stage, Stage::Open) && segment.has_file;
@@ -122,10 +122,10 @@ impl<D: Disk> Log<D> {
     /// Claims the range for a write that is about to start, waiting for any overlapping
     /// preparation. Returns whether its blocks are already allocated.
     pub(super) async fn claim(&self, at: Position, len: usize) -> bool {
-        while self.shared.state.borrow().space.is_preparing(at, len) {
+        while self.state().space.is_preparing(at, len) {
             drop(self.shared.prealloc_gate.enter().await);
         }
-        self.shared.state.borrow_mut().space.claim(at, len)
+        self.state_mut().space.claim(at, len)
     }
 }
 

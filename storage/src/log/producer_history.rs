@@ -7,7 +7,7 @@ use crate::disk::{Disk, DiskError, File};
 use crate::footer::Footer;
 use crate::producers::{self, Producers};
 use crate::scan::Item;
-use crate::segment::{Segment, Stage};
+use crate::segment::Segment;
 use millrace_model::Offset;
 
 /// Reads the producer state at earlier offsets.
@@ -74,12 +74,7 @@ impl<'a, D: Disk> ProducerHistory<'a, D> {
 
     /// Reads the producer state at the end of a segment from its footer, if that is valid.
     async fn producers_after(&self, segment: &Segment) -> Result<Option<Producers>, DiskError> {
-        let Stage::Sealed {
-            footer_at,
-            footer_len,
-            ..
-        } = segment.stage
-        else {
+        let Some((footer_at, footer_len)) = segment.footer() else {
             return Ok(None);
         };
         let Some(file) = self.log.open_version(self.log.key_of(segment)).await? else {

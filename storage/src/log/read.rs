@@ -39,13 +39,7 @@ impl<D: Disk> Log<D> {
         let map_error = |error| self.to_tiered_error(error);
         // Stop at the boundary of a lost range, so that the reader learns of the loss before
         // reading past it.
-        let bound = self
-            .shared
-            .state
-            .borrow()
-            .lost
-            .next_boundary(from)
-            .min(end_offset);
+        let bound = self.state().lost.next_boundary(from).min(end_offset);
         let mut runs = self
             .read_up_to(range, from, max_bytes, bound)
             .await
@@ -66,7 +60,7 @@ impl<D: Disk> Log<D> {
         let ReadError::OutOfRange { offset, end, .. } = error else {
             return error;
         };
-        let (state, start) = (self.shared.state.borrow(), self.log_start());
+        let (state, start) = (self.state(), self.log_start());
         let evicted = state.check_local(offset).err();
         evicted.unwrap_or(ReadError::OutOfRange { offset, start, end })
     }
@@ -95,7 +89,7 @@ impl<D: Disk> Log<D> {
         if from >= readable {
             return Ok(Vec::new());
         }
-        self.shared.state.borrow_mut().activity.on_read();
+        self.state_mut().activity.on_read();
         match read(readable).await {
             // The data may have been removed during the read.
             Err(error) => match from >= self.check_range(&range, from)? {
@@ -123,11 +117,7 @@ impl<D: Disk> Log<D> {
                 let next = self.add_from_stretch(&part, from, max_bytes, end_offset, &mut runs);
                 if self.block_range(next).is_some_and(|it| it.key == part.key) {
                     // Read-ahead would load this block again.
-                    self.shared
-                        .state
-                        .borrow_mut()
-                        .activity
-                        .record_read(from, next);
+                    self.state_mut().activity.record_read(from, next);
                     return Ok(runs);
                 }
             } else {
@@ -198,7 +188,7 @@ impl<D: Disk> Log<D> {
         if range.is_empty() {
             return 0;
         }
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let first = state.segments.partition_point(|it| it.end <= range.start);
         let segments = state.segments.range(first..);
         let overlapping = segments.take_while(|segment| segment.base < range.end);
@@ -224,7 +214,7 @@ impl<D: Disk> Log<D> {
             _ => return Ok(None),
         };
         let loaded = self.ensure_index(last).await;
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state.check_local(last)?;
         loaded?;
         let Some(segment) = state.segments.containing(last) else {
@@ -287,7 +277,7 @@ impl<D: Disk> Log<D> {
         range: impl Fn(&State<D>) -> Range<Offset>,
         from: Offset,
     ) -> Result<Offset, ReadError> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let Range { start, end } = range(&state);
         if let Some(Latch::Damaged { file, position, .. }) = state.health.latch()
             && from >= end
@@ -412,12 +402,7 @@ impl<D: Disk> Log<D> {
             let select = |bytes: &[u8], run: &Run| {
                 run.slice(bytes, from, end_offset, max_bytes, at_least_one)
             };
-            return self
-                .shared
-                .state
-                .borrow()
-                .appender
-                .copy_buffered(from, select);
+            return self.state().appender.copy_buffered(from, select);
         }
         let block_range = self.block_range(from)?;
         let cache = &self.shared.storage.cache;
@@ -466,7 +451,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<Option<Offset>, ReadError> {
         loop {
             let (end, may_hold) = {
-                let state = self.shared.state.borrow();
+                let state = self.state();
                 state.check_local(from)?;
                 let Some(segment) = state.segments.containing(from) else {
                     return Ok(None);
@@ -475,7 +460,7 @@ impl<D: Disk> Log<D> {
             };
             if may_hold {
                 let loaded = self.ensure_index(from).await;
-                let state = self.shared.state.borrow();
+                let state = self.state();
                 state.check_local(from)?;
                 loaded?;
                 let index = state

@@ -20,12 +20,7 @@ impl<D: Disk> Log<D> {
     /// Loads the data after `next` in the background, if the read of `len` bytes that ended there
     /// was sequential. The window is twice the read size.
     pub(super) fn read_ahead(&self, from: Offset, next: Offset, len: usize) {
-        let is_sequential = self
-            .shared
-            .state
-            .borrow_mut()
-            .activity
-            .record_read(from, next);
+        let is_sequential = self.state_mut().activity.record_read(from, next);
         let Some(spawner) = self.shared.storage.spawner.borrow().clone() else {
             return;
         };

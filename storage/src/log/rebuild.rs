@@ -60,11 +60,13 @@ impl MissingFramePolicy {
 /// Finds the damaged segments and replaces their files.
 pub(super) struct Rebuilder<'a, D: Disk> {
     log: &'a Log<D>,
+    salvage: Salvage<'a, D>,
 }
 
 impl<'a, D: Disk> Rebuilder<'a, D> {
     pub(super) const fn new(log: &'a Log<D>) -> Self {
-        Self { log }
+        let salvage = Salvage::new(log);
+        Self { log, salvage }
     }
 
     /// Rebuilds the damaged segments' files, and records the bytes copied for each. The caller must
@@ -111,10 +113,10 @@ impl<'a, D: Disk> Rebuilder<'a, D> {
                 }
             };
             self.set_aside_if_misplaced(base).await?;
-            let is_last = self.log.is_latched()
-                && Salvage::new(self.log).segment_files().await?.last() == Some(&base);
+            let is_last =
+                self.log.is_latched() && self.salvage.segment_files().await?.last() == Some(&base);
             if is_last {
-                let mut frames = Salvage::new(self.log).intact_frames(base).await?;
+                let mut frames = self.salvage.intact_frames(base).await?;
                 let current_end = frames.log_end().await?;
                 if current_end > end && self.log.is_partly_recovered() {
                     // A block has become readable.
@@ -130,12 +132,7 @@ impl<'a, D: Disk> Rebuilder<'a, D> {
             disk.rename(&temp_path, &self.log.path(first)).await?;
             copied.insert(base, bytes);
             disk.sync_dir(dir).await?;
-            if first < base
-                && Salvage::new(self.log)
-                    .segment_files()
-                    .await?
-                    .contains(&base)
-            {
+            if first < base && self.salvage.segment_files().await?.contains(&base) {
                 self.remove_segment(base, Disposal::Erase(Proof::Compacted))
                     .await?;
             }
@@ -166,7 +163,7 @@ impl<'a, D: Disk> Rebuilder<'a, D> {
 
     /// Returns the base and end offsets of the damaged or missing segments.
     async fn damaged_segments(&self) -> Result<BTreeMap<Offset, Offset>, DiskError> {
-        let files = Salvage::new(self.log).segment_files().await?;
+        let files = self.salvage.segment_files().await?;
         let (mut damaged, last, written_segment) = {
             let state = self.log.state();
             let suspects = state.segments.iter().filter(|it| {
@@ -210,7 +207,7 @@ impl<'a, D: Disk> Rebuilder<'a, D> {
         if !self.log.is_partly_recovered() {
             return Ok(damaged);
         }
-        let files = Salvage::new(self.log).segment_files().await?;
+        let files = self.salvage.segment_files().await?;
         let written_segment = self.log.state().appender.written().segment;
         for (at, &base) in files
             .iter()
@@ -221,7 +218,7 @@ impl<'a, D: Disk> Rebuilder<'a, D> {
                 Some(next) => *next,
                 None => self.end_of_last_file(base).await?,
             };
-            let (mut frames, mut next) = (Salvage::new(self.log).intact_frames(base).await?, base);
+            let (mut frames, mut next) = (self.salvage.intact_frames(base).await?, base);
             while let Some(header) = frames.next().await?.map(|it| *it.header()) {
                 if header.base_offset == next {
                     next = header.next_offset();
@@ -233,11 +230,7 @@ impl<'a, D: Disk> Rebuilder<'a, D> {
     }
 
     async fn end_of_last_file(&self, base: Offset) -> Result<Offset, DiskError> {
-        Salvage::new(self.log)
-            .intact_frames(base)
-            .await?
-            .log_end()
-            .await
+        self.salvage.intact_frames(base).await?.log_end().await
     }
 
     /// Adds the base and end offsets of the sealed segments that recovery would scan along with the

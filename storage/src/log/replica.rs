@@ -33,7 +33,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`ChangeError::Epoch`] if the log has records of a later epoch. Nothing is changed.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) -> Result<(), ChangeError> {
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         match state.epochs.latest() {
             Some(latest) if latest > epoch => Err(ChangeError::Epoch { epoch, latest }),
             _ => {
@@ -46,7 +46,7 @@ impl<D: Disk> Log<D> {
     /// Returns the log's start and end offsets.
     #[must_use]
     pub fn ends(&self) -> LogEnds {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         LogEnds {
             stored: state.stored_start(),
             start: state.log_start,
@@ -61,7 +61,7 @@ impl<D: Disk> Log<D> {
     /// Returns `None` if no segment was deleted, or if a full disk prevented recording the state.
     #[must_use]
     pub fn start_snapshot(&self) -> Option<ProducerSnapshot> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let deleted = state.deleted.as_ref()?;
         let is_current = (state.stored_start()..=state.local_start()).contains(&deleted.end);
         is_current.then(|| ProducerSnapshot {
@@ -74,11 +74,7 @@ impl<D: Disk> Log<D> {
     /// here. A replicated log must never reuse an offset within an epoch, so a write that was sent
     /// cannot be rolled back, even on a full disk.
     pub fn stream_writes(&self, streams: bool) {
-        self.shared
-            .state
-            .borrow_mut()
-            .write_mode
-            .set_streaming(streams);
+        self.state_mut().write_mode.set_streaming(streams);
     }
 
     /// Like [`Log::read`], for a follower: the range is [`LogEnds::stored`] to
@@ -98,7 +94,7 @@ impl<D: Disk> Log<D> {
             .await
         {
             Err(error @ ReadError::Damaged { .. }) => {
-                let end_offset = end_offset.min(self.shared.state.borrow().streamable_range_end());
+                let end_offset = end_offset.min(self.state().streamable_range_end());
                 let runs = self
                     .read_from_damaged_block(from, max_bytes, end_offset)
                     .await;
@@ -113,7 +109,7 @@ impl<D: Disk> Log<D> {
     /// so that reading it starts no I/O.
     #[must_use]
     pub fn is_in_tail(&self, offset: Offset) -> bool {
-        let appender = &self.shared.state.borrow().appender;
+        let appender = &self.state().appender;
         (appender.written().offset..appender.readable()).contains(&offset)
             || self.shared.tail.borrow().find(offset).is_some()
     }
@@ -121,24 +117,20 @@ impl<D: Disk> Log<D> {
     /// Returns the log's leader epoch cache.
     #[must_use]
     pub fn leader_epochs(&self) -> LeaderEpochs {
-        self.shared.state.borrow().epochs.clone()
+        self.state().epochs.clone()
     }
 
     /// Prevents retention from deleting records at or above `offset`, so that uncommitted records
     /// never expire.
     pub fn retain_from(&self, offset: Offset) {
-        self.shared
-            .state
-            .borrow_mut()
-            .cleanup
-            .limit_retention(offset);
+        self.state_mut().cleanup.limit_retention(offset);
     }
 
     /// Limits compaction to offsets below `offset`, the committed end. An uncommitted record may be
     /// truncated, and the record that it superseded would then be missing. Transactions with a
     /// marker below `offset` are also completed.
     pub fn compact_below(&self, offset: Offset) {
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         state.cleanup.limit_compaction(offset);
         state.commit(offset);
     }
@@ -159,7 +151,7 @@ impl<D: Disk> Log<D> {
     /// that this log was copied from.
     #[must_use]
     pub fn compacted_end(&self) -> Offset {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let segments = || state.segments.iter();
         let was_compacted = segments().any(|segment| segment.compacted_to > Offset::ZERO);
         if !state.settings.cleanup_policy.compacts() && !was_compacted {
@@ -179,7 +171,7 @@ impl<D: Disk> Log<D> {
     /// Returns the leader epoch of an offset that recovery has reached.
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let found = state
             .epochs
             .starts()
@@ -191,7 +183,7 @@ impl<D: Disk> Log<D> {
     /// Returns the base offset of the segment that has `offset`.
     #[must_use]
     pub fn segment_start(&self, offset: Offset) -> Offset {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state
             .segments
             .containing(offset)
@@ -203,6 +195,6 @@ impl<D: Disk> Log<D> {
     /// segment reuses a deleted file.
     #[must_use]
     pub fn exceeds_retention_size(&self) -> bool {
-        self.shared.state.borrow().cleanup.exceeds_retention()
+        self.state().cleanup.exceeds_retention()
     }
 }

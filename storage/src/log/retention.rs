@@ -11,7 +11,6 @@ use crate::layout::start_marker_name;
 use crate::planted::{Planted, is_planted};
 use crate::producers::{self, Producers};
 use crate::retention::{self, ExpiredSegments};
-use crate::segment::Stage;
 use crate::start_file::{DeletedSegmentsState, StartFile};
 use millrace_model::{Offset, Timestamp};
 use std::io::ErrorKind;
@@ -261,12 +260,7 @@ impl<'a, D: Disk> Retention<'a, D> {
         let (base, end, footer_at, footer_len) = {
             let state = self.log.state();
             let segment = &state.segments[n];
-            let Stage::Sealed {
-                footer_at,
-                footer_len,
-                ..
-            } = segment.stage
-            else {
+            let Some((footer_at, footer_len)) = segment.footer() else {
                 panic!("only sealed segments are removed");
             };
             (segment.base, segment.end, footer_at, footer_len)

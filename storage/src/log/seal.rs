@@ -100,7 +100,7 @@ impl<D: Disk> Log<D> {
         while let Some(closed) = self.first_closed_before(base) {
             self.seal(closed).await?;
         }
-        let has_file = self.shared.state.borrow().segments.has_file(base);
+        let has_file = self.state().segments.has_file(base);
         if !has_file {
             self.create_file(base).await?;
         }
@@ -108,7 +108,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn first_closed_before(&self, base: Offset) -> Option<Offset> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let mut unsealed = state
             .segments
             .iter()
@@ -119,11 +119,11 @@ impl<D: Disk> Log<D> {
     /// Seals a closed segment, all of whose frames are written.
     pub(super) async fn seal(&self, base: Offset) -> Result<(), DiskError> {
         self.set_aside_invalid_tail().await?;
-        if self.shared.state.borrow().has_unsynced_writes() {
+        if self.state().has_unsynced_writes() {
             self.sync_written().await?;
         }
         let end = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             let segment = state
                 .segments
                 .at(base)
@@ -143,7 +143,7 @@ impl<D: Disk> Log<D> {
         end.write(&self.shared.storage, &*file).await?;
         drop(file);
         self.shared.storage.files.close(self.key(base));
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         let segment = state
             .segments
             .at_mut(base)
@@ -164,13 +164,13 @@ impl<D: Disk> Log<D> {
         // A write that failed on a full disk may have left a file of this name open. Data written
         // to that handle would be lost when the file is replaced.
         storage.files.close(self.key(base));
-        let spare = self.shared.state.borrow_mut().spares.pop();
+        let spare = self.state_mut().spares.pop();
         let len = match spare {
             Some(spare) => self.use_spare(spare, &path).await?,
             None => create_empty(&storage.disk, &path).await?,
         };
         storage.disk.sync_dir(&self.shared.dir).await?;
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         state.space = Space::of_file(len);
         if let Some(segment) = state.segments.at_mut(base) {
             segment.has_file = true;
@@ -189,7 +189,7 @@ impl<D: Disk> Log<D> {
     /// Removes the files that are kept for reuse, so that other logs can use their space.
     pub async fn release_spares(&self) {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
-        let spares = std::mem::take(&mut self.shared.state.borrow_mut().spares);
+        let spares = std::mem::take(&mut self.state_mut().spares);
         for Spare { name, len } in spares {
             storage.recycled_bytes.update(|it| it.saturating_sub(len));
             // The next recovery removes a file that remains.
@@ -206,7 +206,7 @@ impl<D: Disk> Log<D> {
         storage.cache.evict_segment(self.key_of(segment));
         let (path, len) = (self.path(segment.base), segment.bytes());
         let fits_budget = storage.recycled_bytes.get() + len <= storage.limits.recycled_bytes;
-        let needs_spare = self.shared.state.borrow().spares.is_empty();
+        let needs_spare = self.state().spares.is_empty();
         if in_use || !fits_budget || !needs_spare {
             return storage.disk.remove_file(&path).await;
         }
@@ -219,11 +219,7 @@ impl<D: Disk> Log<D> {
         storage
             .recycled_bytes
             .set(storage.recycled_bytes.get() + len);
-        self.shared
-            .state
-            .borrow_mut()
-            .spares
-            .push(Spare { name, len });
+        self.state_mut().spares.push(Spare { name, len });
         Ok(())
     }
 
@@ -240,13 +236,13 @@ impl<D: Disk> Log<D> {
                 Err(error) if !error.is_not_found() => return Err(error),
                 _ => {}
             }
-            self.shared.state.borrow_mut().segments.on_merged_removed();
+            self.state_mut().segments.on_merged_removed();
         }
         storage.disk.sync_dir(dir).await
     }
 
     fn last_merged(&self) -> Option<Offset> {
-        self.shared.state.borrow().segments.last_merged()
+        self.state().segments.last_merged()
     }
 }
 

@@ -72,11 +72,13 @@ impl TruncationBackup {
 /// Copies the records that a truncation will remove.
 pub(super) struct SetAside<'a, D: Disk> {
     log: &'a Log<D>,
+    salvage: Salvage<'a, D>,
 }
 
 impl<'a, D: Disk> SetAside<'a, D> {
     pub(super) const fn new(log: &'a Log<D>) -> Self {
-        Self { log }
+        let salvage = Salvage::new(log);
+        Self { log, salvage }
     }
 
     pub(super) async fn set_aside(
@@ -112,7 +114,7 @@ impl<'a, D: Disk> SetAside<'a, D> {
         if !self.log.is_partly_recovered() {
             let _guard = self.log.device_gate().enter().await;
             self.log.write_all().await?;
-        } else if let Some((offsets, _)) = Salvage::new(self.log).journal_runs().first() {
+        } else if let Some((offsets, _)) = self.salvage.journal_runs().first() {
             self.set_aside(offsets.start.max(from), is_committed)
                 .await?;
         }
@@ -145,7 +147,7 @@ impl<'a, D: Disk> SetAside<'a, D> {
         if !self.log.is_partly_recovered() {
             return Ok(self.log.estimate_len(from..self.log.ack_end()));
         }
-        let runs = Salvage::new(self.log).journal_runs().into_iter();
+        let runs = self.salvage.journal_runs().into_iter();
         let runs = runs.filter(|(offsets, _)| offsets.end > from);
         let mut len = runs.map(|(_, len)| len as u64).sum();
         let disk = &self.log.storage().disk;
@@ -161,7 +163,7 @@ impl<'a, D: Disk> SetAside<'a, D> {
 
     /// Lists the segment files that can have records from `from` on.
     async fn files_from(&self, from: Offset) -> Result<Vec<Offset>, DiskError> {
-        let mut files = Salvage::new(self.log).segment_files().await?;
+        let mut files = self.salvage.segment_files().await?;
         files.drain(..files.partition_point(|it| *it <= from).saturating_sub(1));
         Ok(files)
     }
@@ -237,10 +239,7 @@ impl<'a, D: Disk> SetAside<'a, D> {
         let end = segment_end
             .map_or(offsets.end, |it| it.min(offsets.end))
             .min(self.log.written_end());
-        let next = match Salvage::new(self.log)
-            .read_from_file(offsets.start..end)
-            .await?
-        {
+        let next = match self.salvage.read_from_file(offsets.start..end).await? {
             Ok(frames) => {
                 write(&frames).await?;
                 let last = Frame::iter_stored(&frames, self.log.id().checksum_seed()).last();
@@ -256,11 +255,12 @@ impl<'a, D: Disk> SetAside<'a, D> {
         from: Offset,
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        let salvage = Salvage::new(self.log);
-        let journaled = salvage.journaled_frames(from..Offset(u64::MAX), usize::MAX);
+        let journaled = self
+            .salvage
+            .journaled_frames(from..Offset(u64::MAX), usize::MAX);
         let mut journaled = journaled.await?.intact;
         for base in self.files_from(from).await? {
-            let mut frames = salvage.intact_frames(base).await?;
+            let mut frames = self.salvage.intact_frames(base).await?;
             while let Some(frame) = frames.next().await? {
                 let end = frame.header().next_offset();
                 // The journal fills the gaps of the files.

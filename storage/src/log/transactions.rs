@@ -33,7 +33,7 @@ impl<D: Disk> Log<D> {
         stamp: &ProducerStamp,
         version: TransactionFlow,
     ) -> Result<Verification, SequenceError> {
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         state.advance_clock(now);
         let clock = state.clock;
         state.producers.verify(stamp, version, clock)
@@ -48,14 +48,14 @@ impl<D: Disk> Log<D> {
         marker: &TransactionMarker,
         version: TransactionFlow,
     ) -> Result<(), MarkerError> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state.producers.check_marker(marker, version)
     }
 
     /// Returns the stamp for the next batch that the broker writes on behalf of a producer.
     #[must_use]
     pub fn next_stamp(&self, id: ProducerId, epoch: ProducerEpoch) -> ProducerStamp {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state.producers.next_stamp(id, epoch)
     }
 
@@ -69,7 +69,7 @@ impl<D: Disk> Log<D> {
         stamp: &ProducerStamp,
         guard: Option<Guard>,
     ) -> Result<(), SequenceError> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state.producers.check_verified(stamp, guard)
     }
 
@@ -78,7 +78,7 @@ impl<D: Disk> Log<D> {
     /// first offset of a batch, or the high watermark.
     #[must_use]
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         if state.producers.first_unstable().is_none() {
             return high_watermark;
         }
@@ -98,7 +98,7 @@ impl<D: Disk> Log<D> {
         let mut at = self.first_stored(range.start);
         loop {
             let loaded = self.ensure_index(at).await;
-            let state = self.shared.state.borrow();
+            let state = self.state();
             if range.start < state.stored_start() {
                 state.check_local(range.start.max(state.log_start))?;
             }
@@ -120,7 +120,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the greater of `offset` and the first stored offset.
     fn first_stored(&self, offset: Offset) -> Offset {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let first = state.segments.front();
         first.map_or(offset, |first| first.base.max(offset))
     }

@@ -47,9 +47,7 @@ impl<'a, D: Disk> Truncator<'a, D> {
             }
         })?;
         // Damage found during the truncation keeps the log latched.
-        self.log
-            .latch_reason()
-            .map_or(Ok(()), |latch| Err(latch.into()))
+        self.log.check_unlatched()
     }
 
     /// Removes all records, and continues with the starts and the state in `start`.
@@ -83,9 +81,7 @@ impl<'a, D: Disk> Truncator<'a, D> {
             .rerun_recovery(None)
             .await
             .inspect_err(|error| self.log.fail(&error.to_string()))?;
-        self.log
-            .latch_reason()
-            .map_or(Ok(()), |latch| Err(latch.into()))
+        self.log.check_unlatched()
     }
 
     /// Syncs the fully written log, then performs the pending truncation, if any. Data below the

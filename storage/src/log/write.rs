@@ -21,17 +21,13 @@ impl<D: Disk> Log<D> {
     /// waits for, such as a follower far behind its leader. Each device flush then covers
     /// everything that arrived during the previous one.
     pub fn set_bulk_writes(&self, in_bulk: bool) {
-        self.shared.state.borrow_mut().write_mode.set_bulk(in_bulk);
+        self.state_mut().write_mode.set_bulk(in_bulk);
     }
 
     /// Sets whether the writes wait for the I/O scheduler, which suits only a replica that no
     /// producer depends on.
     pub fn set_catching_up(&self, is_catching_up: bool) {
-        self.shared
-            .state
-            .borrow_mut()
-            .write_mode
-            .set_catching_up(is_catching_up);
+        self.state_mut().write_mode.set_catching_up(is_catching_up);
     }
 
     /// Reports to the device's scheduler how long a producer or a leader has waited for this log to
@@ -85,7 +81,7 @@ impl<D: Disk> Log<D> {
 
     /// Writes the frames that are pending now. The caller holds the device gate.
     pub(super) async fn drain_accepted(&self, last_block: LastBlock) {
-        let writes = self.shared.state.borrow().appender.pending_writes();
+        let writes = self.state().appender.pending_writes();
         self.drain_up_to(writes, last_block).await;
     }
 
@@ -98,7 +94,7 @@ impl<D: Disk> Log<D> {
     pub(super) async fn drain_up_to(&self, max: usize, last_block: LastBlock) {
         for _ in 0..max {
             let scheduler = &self.shared.storage.scheduler;
-            let is_catching_up = self.shared.state.borrow().write_mode.is_catching_up();
+            let is_catching_up = self.state().write_mode.is_catching_up();
             let _permit = match is_catching_up && self.pending_bytes() > 0 {
                 true => {
                     let len = self
@@ -128,7 +124,7 @@ impl<D: Disk> Log<D> {
                 return;
             }
         }
-        if self.shared.state.borrow().has_unwritable_frames() {
+        if self.state().has_unwritable_frames() {
             // Another task has latched the log in the meantime.
             self.roll_back();
         }
@@ -137,7 +133,7 @@ impl<D: Disk> Log<D> {
     /// Submits the next write and adds its page to the tail cache.
     fn submit(&self) -> Option<Write<D>> {
         let (write, caching) = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             if state.health.is_latched() {
                 return None;
             }
@@ -171,17 +167,17 @@ impl<D: Disk> Log<D> {
     }
 
     async fn execute(&self, write: &Write<D>, last_block: LastBlock) -> Result<(), DiskError> {
-        if self.shared.state.borrow().health.needs_repair() {
+        if self.state().health.needs_repair() {
             self.repair_tail().await?;
         }
         self.roll_to(write.segment).await?;
         let access = self.write_access();
-        if access == AccessMode::WriteEach && self.shared.state.borrow().has_unsynced_writes() {
+        if access == AccessMode::WriteEach && self.state().has_unsynced_writes() {
             self.sync_written().await?;
         }
         let is_allocated = self.claim(write.at, write.page.as_ref().len()).await;
         let write = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             let header_state = state.header_state();
             state.appender.refresh_write_header(&header_state)
         };
@@ -191,9 +187,7 @@ impl<D: Disk> Log<D> {
         }
         let may_defer =
             last_block == LastBlock::MayDefer && access == AccessMode::WriteOnSync && is_allocated;
-        let deferred = may_defer
-            .then(|| self.shared.state.borrow().deferrable(&write))
-            .flatten();
+        let deferred = may_defer.then(|| self.state().deferrable(&write)).flatten();
         let whole_blocks = deferred.map(|_| {
             let len = write.end.block_floor().since(write.at);
             self.shared.storage.page_of(&write.page.as_ref()[..len])
@@ -201,7 +195,7 @@ impl<D: Disk> Log<D> {
         file.write_at(whole_blocks.as_ref().unwrap_or(&write.page), write.at.0)
             .await?;
         let was_full = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             state.unsynced.set_deferred(deferred);
             state.complete_write(access == AccessMode::WriteEach);
             state.health.report_full(false)
@@ -221,7 +215,7 @@ impl<D: Disk> Log<D> {
     /// fetch its frames.
     pub(super) fn begin_reserved_write(&self, end: Offset) {
         let streams = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             state.reserve_to(end);
             state.write_mode.is_streaming()
         };
@@ -234,7 +228,7 @@ impl<D: Disk> Log<D> {
     /// sync them.
     async fn sync_bulk(&self) -> Result<(), DiskError> {
         let needs_sync = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             !state.settings.write_caching && state.has_unsynced_writes()
         };
         match needs_sync {
@@ -250,7 +244,7 @@ impl<D: Disk> Log<D> {
     /// nothing more is pending.
     async fn sync_if_needed(&self) -> Result<(), DiskError> {
         let is_due = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             let is_due = match state.settings.write_caching {
                 true => state.is_flush_threshold_reached(),
                 false => state.unsynced.bytes() >= BULK_BYTES || !state.appender.has_pending(),
@@ -273,20 +267,15 @@ impl<D: Disk> Log<D> {
     /// Like [`Log::sync_written`], but a deferred block stays deferred.
     pub(super) async fn sync_file(&self) -> Result<(), DiskError> {
         let end = self.written_end();
-        let written = self.shared.state.borrow().appender.written().clone();
-        let has_file = self
-            .shared
-            .state
-            .borrow()
-            .segments
-            .has_file(written.segment);
+        let written = self.state().appender.written().clone();
+        let has_file = self.state().segments.has_file(written.segment);
         if has_file {
             self.file(written.segment, AccessMode::WriteOnSync)
                 .await?
                 .sync()
                 .await?;
         }
-        self.shared.state.borrow_mut().mark_synced(end);
+        self.state_mut().mark_synced(end);
         self.shared.watch.notify();
         Ok(())
     }
@@ -308,7 +297,7 @@ impl<D: Disk> Log<D> {
     /// Same as [`Log::flush`].
     pub async fn flush_to(&self, end: Offset) -> Result<(), crate::ChangeError> {
         if self.shared.device_gate.is_locked() {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             state.unsynced.request_flush(end);
         }
         let Some(_guard) = self.enter_unless(|| self.in_log_end() >= end).await else {
@@ -320,9 +309,7 @@ impl<D: Disk> Log<D> {
     }
 
     async fn sync_to(&self, end: Offset) -> Result<(), crate::ChangeError> {
-        if let Some(latch) = self.latch_reason() {
-            return Err(latch.into());
-        }
+        self.check_unlatched()?;
         if self.in_log_end() < end {
             self.sync_written()
                 .await
@@ -342,12 +329,10 @@ impl<D: Disk> Log<D> {
         let _guard = self.shared.device_gate.enter().await;
         self.stop_preallocation().await;
         flushed?;
-        if let Some(latch) = self.latch_reason() {
-            // The log was latched during the await, and its files may now belong to another log.
-            return Err(latch.into());
-        }
+        // The log may have been latched during the await, and its files may now belong to another log.
+        self.check_unlatched()?;
         let write = {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             let header_state = state.header_state();
             state.appender.confirm_last_write(&header_state)
         };
@@ -361,7 +346,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the access mode for the active segment.
     pub(super) fn write_access(&self) -> AccessMode {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         match state.settings.write_caching || state.write_mode.is_bulk() {
             true => AccessMode::WriteOnSync,
             false => AccessMode::WriteEach,
@@ -371,9 +356,9 @@ impl<D: Disk> Log<D> {
     /// Handles the failure of a write or a related operation.
     pub(super) fn on_error(&self, error: &DiskError) {
         let log = self.name();
-        let is_streamed = self.shared.state.borrow().has_streamed();
+        let is_streamed = self.state().has_streamed();
         if error.is_full() && !is_streamed {
-            let mut state = self.shared.state.borrow_mut();
+            let mut state = self.state_mut();
             // Log once each time the disk fills up, because probes fail many times per second.
             if !state.health.report_full(true) {
                 tracing::debug!(%log, %error, "the disk is full, appends are refused for now");
@@ -391,7 +376,7 @@ impl<D: Disk> Log<D> {
     async fn repair_tail(&self) -> Result<(), DiskError> {
         self.set_aside_invalid_tail().await?;
         let (position, tail, has_file) = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             let position = state.appender.written().clone();
             let has_file = state.segments.has_file(position.segment);
             (position, state.appender.written_tail().to_vec(), has_file)
@@ -405,7 +390,7 @@ impl<D: Disk> Log<D> {
                 .truncate_segment_file(&*file, position.position, &tail)
                 .await?;
         }
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         state.health.on_tail_repaired();
         state.space = crate::space::Space::of_file(position.position.block_ceil().0);
         Ok(())
@@ -414,7 +399,7 @@ impl<D: Disk> Log<D> {
     /// Makes all frames durable in the log's files. The caller must hold the device gate.
     pub(super) async fn write_all(&self) -> Result<(), DiskError> {
         self.drain().await;
-        if !self.is_latched() && self.shared.state.borrow().has_unsynced_writes() {
+        if !self.is_latched() && self.state().has_unsynced_writes() {
             self.sync_written().await?;
         }
         let Some(latch) = self.latch_reason() else {
@@ -433,32 +418,32 @@ impl<D: Disk> Log<D> {
 
     /// Sets aside the tail that recovery had to leave in place. The caller must hold the device gate.
     pub(super) async fn set_aside_invalid_tail(&self) -> Result<(), DiskError> {
-        let Some(tail) = self.shared.state.borrow().set_aside.invalid_tail().cloned() else {
+        let Some(tail) = self.state().set_aside.invalid_tail().cloned() else {
             return Ok(());
         };
         let kept = self.shared.storage.set_aside_tail(&self.shared.dir, &tail);
         let kept = Box::pin(kept).await?;
-        self.shared.state.borrow_mut().set_aside.on_tail_kept(kept);
+        self.state_mut().set_aside.on_tail_kept(kept);
         Ok(())
     }
 
     /// Whether the writer must call [`Log::park_writer`] before its next write.
     fn must_park(&self) -> bool {
-        !self.shared.state.borrow().write_mode.is_running() && !self.depends_on_journal()
+        !self.state().write_mode.is_running() && !self.depends_on_journal()
     }
 
     /// Waits until the pause ends. The caller holds the device gate.
     async fn park_writer(&self) {
         while self.must_park() {
-            self.shared.state.borrow_mut().write_mode.park();
+            self.state_mut().write_mode.park();
             self.shared.watch.notify();
-            while self.shared.state.borrow().write_mode.is_parked() {
+            while self.state().write_mode.is_parked() {
                 self.changed().await;
             }
         }
     }
 
     pub(super) fn depends_on_journal(&self) -> bool {
-        self.written_end() < self.shared.state.borrow().appender.next_to_journal()
+        self.written_end() < self.state().appender.next_to_journal()
     }
 }

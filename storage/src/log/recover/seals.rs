@@ -3,7 +3,7 @@
 use super::ReplayState;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::footer::{Footer, Trailer};
-use crate::segment::{Segment, Stage};
+use crate::segment::Segment;
 use crate::storage::Shared;
 use millrace_model::Offset;
 
@@ -31,12 +31,7 @@ impl<D: Disk> Shared<D> {
         seed: u32,
         segment: &Segment,
     ) -> Result<Option<ReplayState>, DiskError> {
-        let Stage::Sealed {
-            footer_at,
-            footer_len,
-            ..
-        } = segment.stage
-        else {
+        let Some((footer_at, footer_len)) = segment.footer() else {
             return Ok(None);
         };
         let (base, end) = (segment.base, segment.end);
