@@ -20,6 +20,7 @@ use crate::position::Position;
 use crate::segment::{Segment, SegmentEndState};
 use crate::watch::{Gate, GateGuard, yield_now};
 use crate::{ReadError, producers};
+use millrace_macros::boxed;
 use millrace_model::{Compression, Frame, FrameFilter, Offset, Timestamp};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -152,6 +153,7 @@ impl<'a, D: Disk> Compactor<'a, D> {
         scope.is_due(&state.settings).then_some(scope.urgency)
     }
 
+    #[boxed]
     pub(super) async fn compact(
         &self,
         now: Timestamp,

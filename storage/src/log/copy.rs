@@ -7,6 +7,7 @@ use super::Log;
 use super::salvage::{READ_LEN, Salvage, frames_or};
 use crate::disk::{Disk, DiskError};
 use crate::{ReadError, frames};
+use millrace_macros::boxed;
 use millrace_model::{Frame, FrameHeader, Gap, GapCause, LeaderEpoch, Offset};
 use std::ops::Range;
 
@@ -37,6 +38,7 @@ impl<'a, D: Disk> CopyReader<'a, D> {
         Self { log, salvage }
     }
 
+    #[boxed]
     pub(super) async fn read_copy(&self, request: &CopyRequest) -> CopyResult {
         let Range { start, end } = request.offsets;
         if let Some(lost) = self.log.lost_range_at(start) {

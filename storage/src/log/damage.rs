@@ -18,6 +18,7 @@ use crate::lost_file::LostRange;
 use crate::producers::ProducerSnapshot;
 use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
 use crate::{ChangeError, Latch};
+use millrace_macros::boxed;
 use millrace_model::Offset;
 use std::collections::BTreeMap;
 
@@ -31,6 +32,7 @@ impl<'a, D: Disk> Repair<'a, D> {
         Self { log }
     }
 
+    #[boxed]
     pub(super) async fn rebuild(
         &self,
         source: &dyn ReplicaSource,
@@ -62,6 +64,7 @@ impl<'a, D: Disk> Repair<'a, D> {
         Ok((!is_stuck).then(|| copied.values().sum()))
     }
 
+    #[boxed]
     pub(super) async fn skip_unavailable(
         &self,
         suspects: &[Offset],
@@ -128,6 +131,7 @@ impl<'a, D: Disk> Repair<'a, D> {
         Ok(lost)
     }
 
+    #[boxed]
     pub(super) async fn cut_damage(&self) -> Result<(), ChangeError> {
         let _guards = self.log.lock_files().await;
         let Some(to) = self.log.first_damaged_segment() else {

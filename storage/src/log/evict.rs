@@ -11,6 +11,7 @@ use crate::retention::{self, ExpiredSegments};
 use crate::segment::Segment;
 use crate::start_file::{StartFile, StoredTier};
 use crate::{ChangeError, LayoutFeature, Storage};
+use millrace_macros::boxed;
 use millrace_model::{Offset, Timestamp};
 
 /// A disk that is short of space seals active segments from this size on, so that they can be
@@ -253,6 +254,7 @@ impl<'a, D: Disk> Eviction<'a, D> {
     }
 
     /// Writes the log-start file, in place if the disk is full, and then publishes its starts.
+    #[boxed]
     async fn store_starts(&self, mut file: StartFile) -> Result<(), DiskError> {
         let (storage, dir) = (self.log.storage(), self.log.dir());
         let seed = self.log.id().checksum_seed();

@@ -9,6 +9,7 @@ use super::Log;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::files::AccessMode;
 use crate::frames::Run;
+use millrace_macros::boxed;
 use millrace_model::{Offset, WriteHeader};
 
 /// Writes the journal's frames after a gap to the log's files.
@@ -21,6 +22,7 @@ impl<'a, D: Disk> GapWriter<'a, D> {
         Self { log }
     }
 
+    #[boxed]
     pub(super) async fn preserve_gap(&self) -> Result<bool, DiskError> {
         let _guard = self.log.device_gate().enter().await;
         let latch = {

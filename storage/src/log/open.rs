@@ -14,12 +14,14 @@ use crate::space::Space;
 use crate::storage::{RecoveryReport, ReplicaCount, Shared};
 use crate::switchable::Switchable;
 use crate::watch::GateGuard;
+use millrace_macros::boxed;
 use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 impl<D: Disk> Log<D> {
     /// See [`crate::Storage::open_log`].
+    #[boxed]
     pub(crate) async fn open(
         storage: &Rc<Shared<D>>,
         id: LogId,
@@ -81,6 +83,7 @@ impl<D: Disk> Log<D> {
 
     /// Reruns recovery and adopts its result, as if the log had been reopened. No task may have its
     /// files open.
+    #[boxed]
     pub(super) async fn rerun_recovery(
         &self,
         repair_plan: Option<RepairPlan>,

@@ -8,6 +8,7 @@ use crate::frames::{self, Run};
 use crate::layout::segment_name;
 use crate::lost_file::LostRange;
 use crate::{ChangeError, Latch, filler};
+use millrace_macros::boxed;
 use millrace_model::Offset;
 
 /// Continues a recovered log with its runs in the journal.
@@ -108,6 +109,7 @@ impl<'a, D: Disk> JournalReplay<'a, D> {
         Ok(())
     }
 
+    #[boxed]
     pub(super) async fn skip_missing_end(&self, end: Offset) -> Result<(), ChangeError> {
         self.log.check_writable()?;
         self.skip_to(end).await?;

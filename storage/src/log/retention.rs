@@ -12,6 +12,7 @@ use crate::planted::{Planted, is_planted};
 use crate::producers::{self, Producers};
 use crate::retention::{self, ExpiredSegments};
 use crate::start_file::{DeletedSegmentsState, StartFile};
+use millrace_macros::boxed;
 use millrace_model::{Offset, Timestamp};
 use std::io::ErrorKind;
 
@@ -132,6 +133,7 @@ impl<'a, D: Disk> Retention<'a, D> {
     /// deleted. The log start offset is advanced durably first, then the segments are unlisted,
     /// then their files are removed. On a full disk the log-start file cannot be written, so a
     /// start marker records the deletion.
+    #[boxed]
     async fn remove_oldest(&self, count: usize) -> Result<usize, DiskError> {
         // Otherwise, leftovers from compaction would appear to be the oldest segments at the next
         // open.

@@ -6,6 +6,7 @@ use super::unreadable::PartialRead;
 use crate::disk::{Disk, DiskError, OpenMode};
 use crate::layout::segment_base;
 use crate::position::Position;
+use millrace_macros::boxed;
 use millrace_model::{
     FRAME_ALIGN, FRAME_HEADER_LEN, Frame, FrameHeader, Gap, GapCause, LeaderEpoch, Offset,
     WriteHeader,
@@ -291,6 +292,7 @@ impl<'a, D: Disk> Salvage<'a, D> {
         Ok(frames_or(copy, gap))
     }
 
+    #[boxed]
     pub(super) async fn last_record(
         &self,
         end: Offset,
@@ -324,6 +326,7 @@ impl<'a, D: Disk> Salvage<'a, D> {
         Ok(journaled)
     }
 
+    #[boxed]
     pub(super) async fn check_readable(&self) -> Result<(), DiskError> {
         let storage = self.log.storage();
         for base in self.log.damaged_bases() {

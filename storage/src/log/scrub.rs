@@ -3,6 +3,7 @@
 use super::Log;
 use crate::disk::Disk;
 use crate::{IoClass, ReadError};
+use millrace_macros::boxed;
 use millrace_model::Offset;
 
 /// Validates a log's stored blocks.
@@ -15,6 +16,7 @@ impl<'a, D: Disk> Scrubber<'a, D> {
         Self { log }
     }
 
+    #[boxed]
     pub(super) async fn scrub(
         &self,
         from: Offset,

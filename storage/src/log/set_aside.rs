@@ -10,6 +10,7 @@ use super::salvage::{READ_LEN, Salvage};
 use crate::ReadError;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
 use crate::position::Position;
+use millrace_macros::boxed;
 use millrace_model::{Frame, LeaderEpoch, Offset};
 use std::ops::Range;
 
@@ -81,6 +82,7 @@ impl<'a, D: Disk> SetAside<'a, D> {
         Self { log, salvage }
     }
 
+    #[boxed]
     pub(super) async fn set_aside(
         &self,
         from: Offset,
@@ -103,6 +105,7 @@ impl<'a, D: Disk> SetAside<'a, D> {
         Ok(Some(backup))
     }
 
+    #[boxed]
     pub(super) async fn set_aside_segments(
         &self,
         from: Offset,
@@ -143,6 +146,7 @@ impl<'a, D: Disk> SetAside<'a, D> {
         Ok(backup.filter(|it| it.from < it.to && !self.log.backups().contains(it)))
     }
 
+    #[boxed]
     pub(super) async fn backup_len(&self, from: Offset) -> Result<u64, DiskError> {
         if !self.log.is_partly_recovered() {
             return Ok(self.log.estimate_len(from..self.log.ack_end()));

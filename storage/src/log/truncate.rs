@@ -10,6 +10,7 @@ use super::state::State;
 use crate::disk::{Disk, DiskError};
 use crate::start_file::StartFile;
 use crate::{ChangeError, IoClass, Latch, ReadError};
+use millrace_macros::boxed;
 use millrace_model::Offset;
 
 /// The largest possible log start offset. It leaves room for the following offsets in a record
@@ -26,6 +27,7 @@ impl<'a, D: Disk> Truncator<'a, D> {
         Self { log }
     }
 
+    #[boxed]
     pub(super) async fn truncate(&self, to: Offset) -> Result<(), ChangeError> {
         // Remember the latch that the caller saw. A write that fails in the meantime rolls back its
         // frames.
@@ -51,6 +53,7 @@ impl<'a, D: Disk> Truncator<'a, D> {
     }
 
     /// Removes all records, and continues with the starts and the state in `start`.
+    #[boxed]
     pub(super) async fn restart(&self, start: StartFile) -> Result<(), ChangeError> {
         let to = start.local_start();
         let _guards = self.log.lock_files().await;

@@ -14,6 +14,7 @@ use crate::scan::{Item, Scanner, Step};
 use crate::segment::{Segment, SegmentEndState, Stage};
 use crate::space::Space;
 use crate::start_file::MAX_START_FILE_LEN;
+use millrace_macros::boxed;
 use millrace_model::{FRAME_HEADER_LEN, WriteHeader};
 use std::rc::Rc;
 
@@ -30,6 +31,7 @@ impl<'a, D: Disk> Checkpointer<'a, D> {
         Self { log }
     }
 
+    #[boxed]
     pub(in crate::log) async fn checkpoint(&self) -> Result<(), DiskError> {
         let _guards = (
             self.log.device_gate().enter().await,
