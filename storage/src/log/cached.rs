@@ -25,24 +25,25 @@ impl<D: Disk> Log<D> {
     /// [`Log::changed`] resolves when this ends.
     #[must_use]
     pub fn may_delay_write(&self) -> bool {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let (appender, settings) = (&state.appender, &state.settings);
         let accepted = appender.accepted();
         state.has_small_cached_write()
-            && state.latch.is_none()
-            && !state.needs_repair
-            && !state.writes_in_bulk
+            && state.health.is_intact()
+            && !state.write_mode.is_bulk()
             && appender.readable() == accepted.offset
             && appender.written().segment == accepted.segment
-            && state.unsynced_bytes + (appender.pending_bytes() as u64) < settings.flush_bytes
+            && state.unsynced.bytes() + (appender.pending_bytes() as u64) < settings.flush_bytes
             && accepted.offset.0 - appender.in_log().0 < settings.flush_messages
     }
 
     /// Returns the time until `flush.ms` expires for the oldest frame that is not durable.
     #[must_use]
     pub fn time_to_flush(&self, now: Timestamp) -> Duration {
-        let state = self.shared.state.borrow();
-        let age = now.0.saturating_sub(state.unsynced_since.unwrap_or(now).0);
+        let state = self.state();
+        let age = now
+            .0
+            .saturating_sub(state.unsynced.since().unwrap_or(now).0);
         let age = u64::try_from(age).unwrap_or(0);
         Duration::from_millis(state.settings.flush_ms.saturating_sub(age))
     }
@@ -50,7 +51,7 @@ impl<D: Disk> Log<D> {
     /// Writes the pending frames, unless another task has written those below `end`, and flushes
     /// if `flush.ms` is about to expire. Frames that arrive meanwhile stay pending.
     pub async fn write_delayed(&self, end: Offset, now: Timestamp) {
-        self.shared.state.borrow_mut().advance_clock(now);
+        self.state_mut().advance_clock(now);
         let _guard = self.shared.device_gate.enter().await;
         if self.written_end() >= end {
             return;
@@ -60,10 +61,11 @@ impl<D: Disk> Log<D> {
             return;
         }
         let is_due = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             state.has_unsynced_writes()
                 && state
-                    .unsynced_since
+                    .unsynced
+                    .since()
                     .is_some_and(|it| state.is_nearly_due(it))
         };
         let synced = if self.written_end() < end {

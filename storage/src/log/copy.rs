@@ -4,9 +4,10 @@
 //! A [`Gap`] never covers a frame that a request with the same anchor would return.
 
 use super::Log;
-use super::salvage::READ_LEN;
+use super::salvage::{READ_LEN, Salvage, frames_or};
 use crate::disk::{Disk, DiskError};
 use crate::{ReadError, frames};
+use millrace_macros::boxed;
 use millrace_model::{Frame, FrameHeader, Gap, GapCause, LeaderEpoch, Offset};
 use std::ops::Range;
 
@@ -25,18 +26,26 @@ pub struct CopyRequest {
 /// One or more consecutive frames, from the one that contains the first requested offset.
 pub type CopyResult = Result<Vec<u8>, Gap>;
 
-impl<D: Disk> Log<D> {
-    /// Reads the first requested frames, even from beyond damage.
-    ///
-    /// # Errors
-    /// A [`Gap`] if this log cannot read the first frame, or has another history.
-    pub async fn read_copy(&self, request: &CopyRequest) -> CopyResult {
+/// Serves another replica's [`CopyRequest`].
+pub(super) struct CopyReader<'a, D: Disk> {
+    log: &'a Log<D>,
+    salvage: Salvage<'a, D>,
+}
+
+impl<'a, D: Disk> CopyReader<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        let salvage = Salvage::new(log);
+        Self { log, salvage }
+    }
+
+    #[boxed]
+    pub(super) async fn read_copy(&self, request: &CopyRequest) -> CopyResult {
         let Range { start, end } = request.offsets;
-        if let Some(lost) = self.lost_range_at(start) {
+        if let Some(lost) = self.log.lost_range_at(start) {
             return Err(GapCause::Missing.until(lost.to));
         }
         let failed = |error: DiskError| {
-            tracing::warn!(log = %self.name(), %start, %error, "cannot read records for another replica");
+            tracing::warn!(log = %self.log.name(), %start, %error, "cannot read records for another replica");
             GapCause::DiskError.until(end)
         };
         let mut gap = match self.read_matching(request).await {
@@ -44,14 +53,23 @@ impl<D: Disk> Log<D> {
             Ok(Err(gap)) => gap,
             Err(error) => failed(error),
         };
-        if gap.cause == GapCause::Missing && !self.has_damage() && start < self.ack_end() {
+        if gap.cause == GapCause::Missing && !self.log.has_damage() && start < self.log.ack_end() {
             gap.cause = GapCause::Mismatch;
         }
         // Each read covers only one of the places in which frames are stored.
-        let mut boundaries = self.segment_files().await.map_err(failed)?;
-        boundaries.extend([self.ends().stored, self.written_end(), self.ack_end()]);
-        if self.is_partly_recovered() {
-            boundaries.extend(self.journal_runs().iter().map(|(offsets, _)| offsets.start));
+        let mut boundaries = self.salvage.segment_files().await.map_err(failed)?;
+        boundaries.extend([
+            self.log.ends().stored,
+            self.log.written_end(),
+            self.log.ack_end(),
+        ]);
+        if self.log.is_partly_recovered() {
+            boundaries.extend(
+                self.salvage
+                    .journal_runs()
+                    .iter()
+                    .map(|(offsets, _)| offsets.start),
+            );
         }
         boundaries.retain(|it| *it > start);
         gap.end = boundaries.into_iter().fold(gap.end, Offset::min);
@@ -60,12 +78,12 @@ impl<D: Disk> Log<D> {
 
     async fn read_matching(&self, request: &CopyRequest) -> Result<CopyResult, DiskError> {
         let Range { start, end } = request.offsets;
-        let end = end.min(self.shared.state.borrow().next_lost(start));
+        let end = end.min(self.log.state().lost.next_boundary(start));
         let copy = self.read_intact(start..end, request).await?;
         let (Ok(frames), Some((anchor, epoch))) = (&copy, request.anchor) else {
             return Ok(copy);
         };
-        let anchor_epoch = match self.epoch_at(anchor) {
+        let anchor_epoch = match self.log.epoch_at(anchor) {
             _ if self.first_epoch(frames) == Some(epoch) => return Ok(copy),
             Some(local_epoch) => Ok(Some(local_epoch)),
             None => {
@@ -90,26 +108,32 @@ impl<D: Disk> Log<D> {
         offsets: Range<Offset>,
         request: &CopyRequest,
     ) -> Result<CopyResult, DiskError> {
-        let end = self.ack_end();
-        if self.is_partly_recovered() && offsets.start >= end {
-            return match self.read_from_file(offsets.clone()).await? {
+        let end = self.log.ack_end();
+        if self.log.is_partly_recovered() && offsets.start >= end {
+            return match self.salvage.read_from_file(offsets.clone()).await? {
                 Ok(copy) => Ok(Ok(copy)),
                 Err(gap) => self.read_from_journal(offsets, gap).await,
             };
         }
-        if self.has_damage() && offsets.start < self.written_end() {
-            return self.read_from_file(offsets).await;
+        if self.log.has_damage() && offsets.start < self.log.written_end() {
+            return self.salvage.read_from_file(offsets).await;
         }
         let runs = match request.anchor {
-            Some(_) => self.read_for_replica(offsets.start, READ_LEN, end).await,
-            None => self.read_uncached(offsets.start, READ_LEN, end).await,
+            Some(_) => {
+                self.log
+                    .read_for_replica(offsets.start, READ_LEN, end)
+                    .await
+            }
+            None => self.log.read_uncached(offsets.start, READ_LEN, end).await,
         };
         let runs = match runs {
             Err(ReadError::Disk(error)) => return Err(error),
-            Err(ReadError::Damaged { .. }) => return self.read_from_file(offsets).await,
+            Err(ReadError::Damaged { .. }) => {
+                return self.salvage.read_from_file(offsets).await;
+            }
             runs => runs.unwrap_or_default(),
         };
-        let seed = self.shared.id.checksum_seed();
+        let seed = self.log.id().checksum_seed();
         let is_in_range =
             |it: &&[u8]| FrameHeader::parse(it, seed).is_ok_and(|it| it.base_offset < offsets.end);
         let all_frames = runs
@@ -119,34 +143,6 @@ impl<D: Disk> Log<D> {
         Ok(frames_or(copy, GapCause::Missing.until(offsets.end)))
     }
 
-    pub(super) async fn read_from_file(
-        &self,
-        offsets: Range<Offset>,
-    ) -> Result<CopyResult, DiskError> {
-        let (mut next, mut copy) = (offsets.start, Vec::new());
-        let mut gap = GapCause::Missing.until(offsets.end);
-        let files = self.segment_files().await?;
-        let Some(base) = files.into_iter().rfind(|it| *it <= next) else {
-            return Ok(Err(gap));
-        };
-        let mut frames = self.intact_frames_from(base, next).await?;
-        while next < offsets.end
-            && let Some(frame) = frames.next().await?
-            && (copy.is_empty() || copy.len() + frame.len() <= READ_LEN)
-        {
-            if frame.header().base_offset > next {
-                gap.end = frame.header().base_offset;
-                break;
-            }
-            copy.extend_from_slice(frame.bytes());
-            next = frame.next_offset();
-        }
-        if frames.error.is_some() {
-            gap.cause = GapCause::Unreadable;
-        }
-        Ok(frames_or(copy, gap))
-    }
-
     /// Reads the frames for a gap in the segment files.
     async fn read_from_journal(
         &self,
@@ -154,7 +150,7 @@ impl<D: Disk> Log<D> {
         mut gap: Gap,
     ) -> Result<CopyResult, DiskError> {
         let (mut next, mut copy) = (offsets.start, Vec::new());
-        let journaled = self.journaled_frames(offsets, READ_LEN).await?;
+        let journaled = self.salvage.journaled_frames(offsets, READ_LEN).await?;
         if journaled.unreadable.iter().any(|it| it.contains(&next)) {
             gap.cause = GapCause::Unreadable;
         }
@@ -170,25 +166,17 @@ impl<D: Disk> Log<D> {
     }
 
     fn first_epoch(&self, frames: &[u8]) -> Option<LeaderEpoch> {
-        let header = FrameHeader::parse(frames, self.shared.id.checksum_seed());
+        let header = FrameHeader::parse(frames, self.log.id().checksum_seed());
         header.ok().map(|it| it.leader_epoch)
     }
 
     /// Returns the end offset of the valid frames at the start of a copy that have the same epoch.
     pub(super) fn end_of_first_epoch(&self, copy: &[u8]) -> Option<Offset> {
         let epoch = self.first_epoch(copy)?;
-        let frames = Frame::iter_stored(copy, self.shared.id.checksum_seed());
+        let frames = Frame::iter_stored(copy, self.log.id().checksum_seed());
         let last = frames
             .take_while(|it| it.header().leader_epoch == epoch)
             .last()?;
         Some(last.next_offset())
-    }
-}
-
-fn frames_or(frames: Vec<u8>, gap: Gap) -> CopyResult {
-    if frames.is_empty() {
-        Err(gap)
-    } else {
-        Ok(frames)
     }
 }

@@ -1,4 +1,4 @@
-//! A log's use of the shard's journal: handing frames to it, and replaying them after a crash.
+//! A log's use of the shard's journal: handing frames to it.
 //!
 //! The frames stay in the append buffer until they are written to the log itself, just as without a
 //! journal.
@@ -10,19 +10,12 @@
 
 use super::Log;
 use super::generation::INITIAL_GENERATION;
-use super::recover::write_lost_file;
-use super::relocate::PauseState;
 use super::state::State;
-use crate::disk::{Disk, DiskError};
-use crate::filler;
+use crate::disk::Disk;
 use crate::frames::{self, Run};
 use crate::journal::{JournalRun, LogProgress};
-use crate::layout::segment_name;
-use crate::lost_file::LostRange;
-use crate::planted::{Planted, is_planted};
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::tail::TailPage;
-use crate::{ChangeError, Latch};
 use bytes::Bytes;
 use millrace_model::{FRAME_HEADER_LEN, Frame, Offset};
 use std::ops::Range;
@@ -45,7 +38,7 @@ impl<D: Disk> Log<D> {
     /// Whether the log has frames that the journal could take.
     #[must_use]
     pub fn can_join_journal(&self) -> bool {
-        self.shared.storage.journal().is_some() && self.shared.state.borrow().may_use_journal()
+        self.shared.storage.journal().is_some() && self.state().may_use_journal()
     }
 
     /// Whether the non-durable frames are queued for the journal or being written to it.
@@ -57,7 +50,7 @@ impl<D: Disk> Log<D> {
             journal.is_none_or(|journal| journal.has_failed())
         };
         let is_in_flight = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             state.appender.journaled() > state.appender.durable()
         };
         self.has_volatile() && (self.shared.is_queued.get() || is_in_flight && !has_failed())
@@ -70,26 +63,26 @@ impl<D: Disk> Log<D> {
 
     /// See [`Log::stream_writes`].
     pub(crate) fn streams_writes(&self) -> bool {
-        self.shared.state.borrow().streams_writes
+        self.state().write_mode.is_streaming()
     }
 
     /// Bytes of frames that are accepted, not written and not in the journal.
     #[must_use]
     pub fn volatile_bytes(&self) -> usize {
-        self.shared.state.borrow().appender.volatile_bytes()
+        self.state().appender.volatile_bytes()
     }
 
     /// Whether any accepted frames are not yet durable.
     #[must_use]
     pub fn has_volatile(&self) -> bool {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state.appender.durable() < state.appender.accepted().offset
     }
 
     /// Returns the size in blocks of a journal write with all non-durable frames, or `None` if
     /// there are none that the journal can take.
     pub(crate) fn journal_blocks(&self) -> Option<u32> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let len = HEADERS_LEN + state.appender.volatile_bytes();
         let blocks = u32::try_from(len.div_ceil(crate::disk::BLOCK_LEN)).ok()?;
         state.may_use_journal().then_some(blocks)
@@ -98,27 +91,26 @@ impl<D: Disk> Log<D> {
     /// Appends a copy of the non-durable frames to `out`, and describes them as a run. The log must
     /// have [`Log::journal_blocks`].
     pub(crate) fn copy_for_journal(&self, out: &mut Vec<u8>) -> (JournalRun, Arc<LogProgress>) {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state.appender.copy_unjournaled(out);
         let run = JournalRun {
             log: self.shared.id,
-            generation: state.generation,
+            generation: state.journal.generation(),
             base: state.appender.next_to_journal(),
             next: state.appender.accepted().offset,
             in_log: state.appender.in_log(),
-            broker: match state.generation {
+            broker: match state.journal.generation() {
                 INITIAL_GENERATION => self.shared.storage.broker(),
                 _ => 0,
             },
         };
-        let progress = state.journal_progress.clone();
-        (run, progress.expect("the log uses the journal"))
+        (run, state.journal.progress())
     }
 
     /// Records that the frames of [`Log::copy_for_journal`] have a place in a write. The log must
     /// not have changed in between.
     pub(crate) fn mark_journaled(&self) {
-        self.shared.state.borrow_mut().appender.mark_journaled();
+        self.state_mut().appender.mark_journaled();
     }
 
     /// Notifies the log that a run, whose frames are at `range` in `page`, has a place in a write.
@@ -141,8 +133,8 @@ impl<D: Disk> Log<D> {
     /// Notifies the log that a run is durable.
     pub(crate) fn on_run_durable(&self, run: &JournalRun) {
         {
-            let mut state = self.shared.state.borrow_mut();
-            if state.generation != run.generation {
+            let mut state = self.state_mut();
+            if state.journal.generation() != run.generation {
                 // The log was truncated in the meantime.
                 return;
             }
@@ -151,169 +143,8 @@ impl<D: Disk> Log<D> {
         self.shared.watch.notify();
     }
 
-    /// Replays the journal's records that are not in the log's own files. If records are missing
-    /// before them, the log is latched or, with `should_skip_gaps`, records them as lost and continues.
-    /// Nothing else is written.
-    ///
-    /// # Errors
-    /// [`DiskError`] if the journal cannot be read.
-    pub(super) async fn replay(&self, should_skip_gaps: bool) -> Result<(), DiskError> {
-        let Some(journal) = self.shared.storage.journal() else {
-            return Ok(());
-        };
-        let (id, generation) = (self.shared.id, self.generation());
-        let _read_guard = journal.lock_for_read(id).await;
-        let has_lost_generation = self.shared.state.borrow().has_lost_generation;
-        if has_lost_generation && !self.is_latched() && journal.has_needed_runs(id) {
-            // Without the generation, it is unknown whether the runs continue the log. Leave them
-            // in the journal.
-            let end = self.accepted_end();
-            self.latch_missing_records(
-                end,
-                "log-start is damaged, so the log's journal records cannot be identified",
-            );
-            return Ok(());
-        }
-        for located_run in journal.runs_of(id, generation) {
-            let (run, end) = (located_run.run, self.accepted_end());
-            if self.is_latched() {
-                break;
-            }
-            if run.next <= end {
-                continue;
-            }
-            // A run proves durability only up to its first record.
-            if run.base > end {
-                if is_planted(Planted::JournalGapIgnored) {
-                    continue;
-                }
-                if !should_skip_gaps {
-                    self.latch_missing_records(
-                        end,
-                        "records are missing before those in the journal",
-                    );
-                    self.shared.state.borrow_mut().has_gap = true;
-                    break;
-                }
-                self.skip_to(run.base).await?;
-            }
-            let end = self.accepted_end();
-            let (page, range) = journal.read(&located_run.frames).await?;
-            let replayed = {
-                let mut state = self.shared.state.borrow_mut();
-                state.replay(&run, &page.as_ref()[range.clone()])
-            };
-            let log_end = self.accepted_end();
-            let full_run = Run {
-                range,
-                base: run.base,
-                next: run.next,
-            };
-            let part = full_run.slice(page.as_ref(), end, log_end, usize::MAX, true);
-            if let Some(part) = part.filter(|_| log_end > end) {
-                self.add_to_tail_cache(&page, self.shared.storage.disk.memory_of(&page), part);
-            }
-            if let Err(error) = replayed {
-                self.latch_missing_records(log_end, &error.to_string());
-            }
-        }
-        let mut state = self.shared.state.borrow_mut();
-        let in_log = state.appender.in_log();
-        let progress = journal.mark_opened(id, generation, in_log);
-        if state.latch.is_some() {
-            progress.mark_stuck();
-        }
-        state.journal_progress = Some(progress);
-        Ok(())
-    }
-
-    /// Records the offsets from the log end up to `end` as lost, so that they are not used again.
-    /// The log must not be in use yet.
-    ///
-    /// # Errors
-    /// [`ChangeError`] if the log is read-only or the disk fails.
-    pub async fn skip_missing_end(&self, end: Offset) -> Result<(), ChangeError> {
-        self.check_writable()?;
-        self.skip_to(end).await?;
-        self.confirm_last_write().await
-    }
-
-    /// Like [`Log::replay`], for a log that is being opened and is not shared yet.
-    pub(super) async fn replay_at_open(&self) -> Result<(), DiskError> {
-        let Some(journal) = self.shared.storage.journal() else {
-            return Ok(());
-        };
-        let was_open = journal.was_opened(self.shared.id);
-        self.replay(false).await?;
-        if was_open && self.generation() != 0 && !self.is_latched() {
-            let _guard = self.shared.device_gate.enter().await;
-            self.begin_next_generation().await?;
-        }
-        Ok(())
-    }
-
-    /// Records the offsets from the log end up to `to` as lost, and covers them with empty frames.
-    pub(super) async fn skip_to(&self, to: Offset) -> Result<(), DiskError> {
-        let (seed, mut lost, position) = {
-            let state = self.shared.state.borrow();
-            let position = state.appender.accepted().clone();
-            (state.seed, state.lost.clone(), position)
-        };
-        let from = position.offset;
-        let skipped_at = self.shared.state.borrow().clock;
-        // Drop any entry left by a skip that a crash interrupted.
-        lost.retain(|existing| existing.to <= from || to <= existing.from);
-        lost.push(LostRange {
-            from,
-            to,
-            segment: position.segment,
-            position: position.position,
-            bytes: 0,
-            skipped_at,
-        });
-        write_lost_file(&self.shared.storage, &self.shared.dir, seed, &lost).await?;
-        let filler = {
-            let mut state = self.shared.state.borrow_mut();
-            state.lost = lost;
-            let epoch = state.epochs.latest().unwrap_or_default();
-            let filler = filler::covering_frames(from..to, epoch, skipped_at, seed);
-            for frame in frames::iter_frames(&filler) {
-                let accepted =
-                    state.accept_replica(frame.len(), |buffer| buffer.copy_from_slice(frame));
-                state.appender.unstage();
-                accepted.expect("the frame was just built for this position");
-            }
-            filler
-        };
-        let (base, next, range) = (from, to, 0..filler.len());
-        let page = self.shared.storage.page_of(&filler);
-        let memory = self.shared.storage.disk.memory_of(&page);
-        self.add_to_tail_cache(&page, memory, Run { range, base, next });
-        Ok(())
-    }
-
-    /// Makes all frames durable in the log's files. The caller must hold the device gate.
-    pub(super) async fn write_all(&self) -> Result<(), DiskError> {
-        self.drain().await;
-        if !self.is_latched() && self.shared.state.borrow().has_unsynced_writes() {
-            self.sync_written().await?;
-        }
-        let Some(latch) = self.latch_reason() else {
-            return Ok(());
-        };
-        let kind = match latch {
-            Latch::Full => std::io::ErrorKind::StorageFull,
-            _ => std::io::ErrorKind::Other,
-        };
-        Err(DiskError {
-            operation: "write to",
-            path: self.shared.dir.clone(),
-            source: std::io::Error::new(kind, latch.to_string()),
-        })
-    }
-
     /// Adds frames that are not in the log's files to the tail cache, unless it already has them.
-    fn add_to_tail_cache(&self, page: &D::Page, memory: usize, frames: Run) {
+    pub(super) fn add_to_tail_cache(&self, page: &D::Page, memory: usize, frames: Run) {
         let storage = &self.shared.storage;
         let end = self.shared.tail.borrow().end();
         if let Some(frames) = frames.frames_past(page.as_ref(), end) {
@@ -322,30 +153,28 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Latches the log because acknowledged records are missing at its end.
-    fn latch_missing_records(&self, offset: Offset, reason: &str) {
-        let mut state = self.shared.state.borrow_mut();
-        let position = state.appender.accepted().clone();
-        let file = segment_name(position.segment);
-        tracing::error!(log = %self.name(), %offset, reason, "the log is damaged at its end");
-        state.latch = Some(Latch::Damaged {
-            offset,
-            file: file.into(),
-            position: position.position,
-        });
+    /// Returns the log's generation, or 0 if it has not used the journal.
+    pub(super) fn generation(&self) -> u32 {
+        self.state().journal.generation()
+    }
+
+    /// Makes the log's further runs belong to `generation`.
+    pub(super) fn enter_generation(&self, generation: u32) {
+        let mut state = self.state_mut();
+        let (journal, in_log) = (self.shared.storage.journal(), state.appender.in_log());
+        let progress = journal.map(|it| it.mark_opened(self.shared.id, generation, in_log));
+        state.journal.enter(generation, progress);
     }
 }
 
 impl<D: Disk> State<D> {
     /// Whether the log has frames that the journal can take.
     fn may_use_journal(&self) -> bool {
-        let syncs_each_write = !self.settings.write_caching && !self.writes_in_bulk;
+        let syncs_each_write = !self.settings.write_caching && !self.write_mode.is_bulk();
         // A failed write may have left data after the written end, which recovery would use in
         // preference to the journal.
-        let is_healthy = self.latch.is_none() && !self.needs_repair && self.truncating.is_none();
-        let is_member = self.journal_progress.is_some()
-            && self.generation != 0
-            && self.writes == PauseState::Running;
+        let is_healthy = self.health.is_intact() && self.health.truncation().is_none();
+        let is_member = self.journal.is_member() && self.write_mode.is_running();
         is_member && syncs_each_write && is_healthy && self.appender.has_frames_to_journal()
     }
 
@@ -357,7 +186,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Appends the frames of a durable journal run, starting at the log end.
-    fn replay(&mut self, run: &JournalRun, bytes: &[u8]) -> Result<(), ReplicaError> {
+    pub(super) fn replay(&mut self, run: &JournalRun, bytes: &[u8]) -> Result<(), ReplicaError> {
         let end = self.appender.accepted().offset;
         let checked = ReplicaRun::check(run.log, vec![Bytes::copy_from_slice(bytes)])?;
         let full_run = Run {

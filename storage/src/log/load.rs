@@ -2,6 +2,8 @@
 //! validated once, during the load.
 
 use super::Log;
+use super::producer_history::ProducerHistory;
+use super::state::State;
 use super::unreadable::PartialRead;
 use crate::cache::{BlockKey, LoadOrWait, Stretch};
 use crate::disk::Disk;
@@ -11,14 +13,12 @@ use crate::frames::Run;
 use crate::index::{BlockSpan, Index};
 use crate::position::Position;
 use crate::scan::{FrameSummary, Item, Scanner, Step, Stop};
-use crate::segment::{Segment, Stage};
+use crate::segment::Segment;
 use crate::{IoClass, ReadError};
 use millrace_model::{FRAME_ALIGN, Offset};
 use std::cell::Cell;
 use std::fmt::Display;
 use std::rc::Rc;
-
-use super::state::State;
 
 /// The maximum size of one read, unless a single block is larger. Two or three such reads saturate
 /// a device, and many readers still fit in the cache.
@@ -71,8 +71,8 @@ impl<D: Disk> Log<D> {
     /// Locates the block that contains `offset`, if its segment's index is in memory and the block
     /// has been written.
     pub(super) fn block_range(&self, offset: Offset) -> Option<BlockRange> {
-        let state = self.shared.state.borrow();
-        let segment = state.segment_of(offset)?;
+        let state = self.state();
+        let segment = state.segments.containing(offset)?;
         let data_end = written_data_end(&state, segment);
         let span = segment.index.as_ref()?.block_of(offset, data_end)?;
         let key = BlockKey {
@@ -103,8 +103,8 @@ impl<D: Disk> Log<D> {
         bytes: usize,
         is_excluded: impl Fn(BlockKey, Position) -> bool,
     ) -> BlockRange {
-        let (state, storage) = (self.shared.state.borrow(), &self.shared.storage);
-        let Some(segment) = state.segment(block_range.key.segment.base) else {
+        let (state, storage) = (self.state(), &self.shared.storage);
+        let Some(segment) = state.segments.at(block_range.key.segment.base) else {
             return block_range;
         };
         let Some(index) = &segment.index else {
@@ -133,8 +133,8 @@ impl<D: Disk> Log<D> {
 
     /// Returns the first offset after these blocks.
     pub(super) fn offset_after(&self, block_range: &BlockRange) -> Option<Offset> {
-        let state = self.shared.state.borrow();
-        let segment = state.segment(block_range.key.segment.base)?;
+        let state = self.state();
+        let segment = state.segments.at(block_range.key.segment.base)?;
         let next = segment
             .index
             .as_ref()?
@@ -192,7 +192,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the error for an `offset` that truncation or retention has removed.
     fn removed_error(&self, offset: Offset) -> ReadError {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let (start, end) = (state.log_start, state.ack_end());
         ReadError::OutOfRange { offset, start, end }
     }
@@ -273,7 +273,7 @@ impl<D: Disk> Log<D> {
     /// Whether a truncation changed the segment's file during the read, which explains an apparent
     /// corruption. Waits for a truncation in progress.
     async fn was_truncated(&self, key: SegmentKey) -> bool {
-        while self.shared.state.borrow().is_truncation_pending() {
+        while self.state().health.is_truncation_pending() {
             self.changed().await;
         }
         !self.is_current(key)
@@ -322,7 +322,7 @@ impl<D: Disk> Log<D> {
             let index = self.read_index(&segment).await?;
             // If the segment was replaced in the meantime, this index is stale.
             if self.is_current(self.key_of(&segment))
-                && let Some(segment) = self.shared.state.borrow_mut().segment_mut(segment.base)
+                && let Some(segment) = self.state_mut().segments.at_mut(segment.base)
             {
                 segment.index = index.map(Rc::new);
             }
@@ -332,19 +332,14 @@ impl<D: Disk> Log<D> {
 
     /// Returns the segment that contains `offset` if its index is not loaded.
     fn unindexed_segment(&self, offset: Offset) -> Option<Segment> {
-        let state = self.shared.state.borrow();
-        let segment = state.segment_of(offset)?;
+        let state = self.state();
+        let segment = state.segments.containing(offset)?;
         (segment.is_sealed() && segment.index.is_none()).then(|| segment.clone())
     }
 
     /// Reads the index from a sealed segment's footer. Returns `None` if the segment has changed.
     async fn read_index(&self, segment: &Segment) -> Result<Option<Index>, ReadError> {
-        let Stage::Sealed {
-            footer_at,
-            footer_len,
-            ..
-        } = segment.stage
-        else {
+        let Some((footer_at, footer_len)) = segment.footer() else {
             panic!("an unsealed segment has its index in memory");
         };
         let Some(file) = self.open_version(self.key_of(segment)).await? else {
@@ -396,7 +391,9 @@ impl<D: Disk> Log<D> {
         match position < data_end && scanned.scanner.expected() < end {
             true => Err(self.damage_error(base, position, &scanned.stop)),
             false if has_markers => {
-                let transactions = self.scan_transactions(segment).await?;
+                let transactions = ProducerHistory::new(self)
+                    .scan_transactions(segment)
+                    .await?;
                 Ok(transactions.map(|transactions| index.with_transactions(transactions)))
             }
             false => {
@@ -425,9 +422,12 @@ pub(super) fn append_frame(runs: &mut Vec<Run>, at: usize, frame: &FrameSummary)
 fn written_data_end<D: Disk>(state: &State<D>, segment: &Segment) -> Position {
     let written = state.appender.written();
     match segment.base == written.segment {
-        true => segment
-            .data_end
-            .min(state.deferred.map_or(written.position, |it| it.position)),
+        true => segment.data_end.min(
+            state
+                .unsynced
+                .deferred()
+                .map_or(written.position, |it| it.position),
+        ),
         false => segment.data_end,
     }
 }

@@ -1,54 +1,50 @@
 //! A partition's log: the I/O layer that executes the state machines' decisions on a disk.
 //!
-//! | file | purpose |
-//! | --- | --- |
-//! | `state` | synchronous state changes and cursors |
-//! | `producer_input` | a producer's input |
-//! | `write` | the writer: one write in flight, group commit, failure handling |
-//! | `cached` | delays the writes of a log with `write.caching` |
-//! | `prepare` | zeroes or reserves space ahead of the writes, concurrently |
-//! | `seal` | seals one segment and starts the next |
-//! | `read` | reads from the tail cache, the read cache and the files |
-//! | `handles` | segment files and their cache keys |
-//! | `load` | loads indexes and stretches of blocks |
-//! | `cursors` | reads part of a block for a reader with a small limit |
-//! | `read_ahead` | read-ahead |
-//! | `backlog` | estimates the size and cost of a read |
-//! | `remote` | serves frames that were read from an object store |
-//! | `recover` | opens a log and detects torn writes and damage |
-//! | `repair` | truncates files and rebuilds footers |
-//! | `maintain` | log start offset, retention, flushes, idle memory |
-//! | `tiers` | the local start, and what the log knows of the bucket |
-//! | `evict` | removes segments that are in the bucket |
-//! | `compact` | one compaction pass |
-//! | `replace` | replaces old segments with a compacted one |
-//! | `walk` | reads a whole segment sequentially |
-//! | `truncate` | truncates the log or empties it |
-//! | `relocate` | moves the log to another data directory |
-//! | `scrub` | validates stored blocks |
-//! | `rebuild` | replaces damaged frames with those of other replicas |
-//! | `segment_builder` | writes the new file of such a segment |
-//! | `salvage` | reads the intact frames of a log that may be damaged |
-//! | `copy` | supplies frames for another replica's repair |
-//! | `damage` | skips or truncates damage |
-//! | `misplaced` | finds files that are in the wrong folder or under the wrong name |
-//! | `removal` | removes bytes for recovery and truncations, and keeps them unless they are not needed |
-//! | `set_aside` | keeps the records that a truncation removes |
-//! | `transactions` | transactional appends, markers, the last stable offset |
-//! | `journal` | hands frames to the shard's journal and replays them |
-//! | `hole` | preserves journal records that follow missing ones |
-//! | `replica` | appends a leader's frames and starts epochs |
+//! # The core
+//!
+//! | step | start at | purpose | supporting files |
+//! | --- | --- | --- | --- |
+//! | [`append`] | [`Log::append_batch`] | copies a batch into the append buffer and assigns its offset, without I/O | `state/append`, `producer_input`, `transactions`, `replica` |
+//! | [`mod@write`] | [`Log::write_pending`] | writes the buffers, one write at a time, and advances [`Log::ack_end`] | `journal`, `cached`, `last_block`, `prepare`, `seal` |
+//! | [`read`] | [`Log::read`] | reads from the buffers, the caches and the files | `load`, `cursors`, `read_ahead`, `backlog`, `handles`, `remote` |
+//!
+//! [`state`] has everything that changes synchronously, [`open`] has the log's lifecycle, and
+//! [`condition`] reports its problems. [`tiers`] has the local start.
+//!
+//! # The services
+//!
+//! All other work has a type of its own, which uses the core through [`access`]. The public entry
+//! points are in [`services`].
+//!
+//! | files | types | purpose |
+//! | --- | --- | --- |
+//! | `recover`, `misplaced` | `Recovery`, `Checkpointer` | finds the segments, torn writes and damage |
+//! | `replay`, `hole`, `generation` | `JournalReplay`, `GapWriter`, `Generations` | restores the records that only the journal has |
+//! | `maintain` | `Maintenance` | flushes, rolls segments and releases idle memory |
+//! | `retention`, `evict` | `Retention`, `Eviction` | deletes expired and uploaded segments |
+//! | `compact`, `replace`, `walk` | `Compactor` | rewrites old segments with the latest record per key |
+//! | `truncate`, `set_aside` | `Truncator`, `SetAside` | truncates the log, and keeps the removed records |
+//! | `scrub`, `damage` | `Scrubber`, `Repair` | finds damage, and rebuilds, skips or truncates it |
+//! | `rebuild`, `segment_builder` | `Rebuilder` | replaces damaged frames with those of other replicas |
+//! | `salvage`, `copy` | `Salvage`, `CopyReader` | reads the intact frames, also for another replica |
+//! | `producer_history` | `ProducerHistory` | reconstructs the producer state at an earlier offset |
+//! | `relocate` | [`LogMove`] | moves the log to another data directory |
+//!
+//! `repair`, `removal` and `unreadable` have the file operations that the services share.
 //!
 //! **Invariant:** no borrow of the state is held across an await.
 //! **Invariant:** cached data for a segment (its index, open files, blocks) uses a key that changes
 //! when the segment is replaced.
 //! **Invariant:** a task that writes frames to segments holds `device_gate`. A task that
-//! changes the older segments or the log-start file holds `changes_gate`. The `compaction_gate` gate
+//! changes the older segments or the log-start file holds `changes_gate`. The gate of compaction
 //! is acquired before both.
 
+mod access;
+mod append;
 mod backlog;
 mod cached;
 mod compact;
+mod condition;
 mod copy;
 mod cursors;
 mod damage;
@@ -60,9 +56,10 @@ mod journal;
 mod last_block;
 mod load;
 mod maintain;
-mod mirror;
 mod misplaced;
+mod open;
 mod prepare;
+mod producer_history;
 mod producer_input;
 mod read;
 mod read_ahead;
@@ -73,11 +70,14 @@ mod remote;
 mod removal;
 mod repair;
 mod replace;
+mod replay;
 mod replica;
+mod retention;
 mod salvage;
 mod scrub;
 mod seal;
 mod segment_builder;
+mod services;
 mod set_aside;
 mod state;
 mod tiers;
@@ -88,22 +88,17 @@ mod walk;
 mod write;
 
 use crate::disk::Disk;
-use crate::journal::Journal;
-use crate::layout::{log_dir, segment_name};
 use crate::producers::ActiveProducer;
 use crate::retention::DeletionCause;
-use crate::storage::{RecoveryReport, ReplicaCount, Shared};
+use crate::storage::Shared;
 use crate::switchable::Switchable;
 use crate::tail::Tail;
-use crate::watch::{Gate, GateGuard, Watch};
-use crate::{AppendError, Latch, LogProblem, OpenError, SequenceError};
+use crate::watch::{Gate, Watch};
 pub use backlog::Backlog;
-use bytes::Bytes;
 pub use cached::MAX_WRITE_DELAY;
+use compact::CompactionControl;
 pub use copy::{CopyRequest, CopyResult};
-use generation::INITIAL_GENERATION;
 use millrace_model::{LeaderEpoch, LogId, Offset, ProducerStamp, Timestamp, TopicSettings};
-use producer_input::{ProducerInput, TransactionMode};
 pub use read::Block;
 pub use rebuild::{ReplicaSource, Replicas};
 pub use relocate::{CopiedMove, LogMove, MoveProgress, PausedMove};
@@ -229,11 +224,7 @@ pub(crate) struct LogShared<D: Disk> {
     device_gate: Rc<Gate>,
     prealloc_gate: Rc<Gate>,
     changes_gate: Rc<Gate>,
-    compaction_gate: Rc<Gate>,
-    /// The number of tasks that want compaction to stop.
-    stop_requests: Cell<usize>,
-    /// See [`Log::retain_tombstones_from`].
-    tombstones_from: Cell<Offset>,
+    compaction: CompactionControl,
     /// Whether the log is queued for the journal's next write.
     is_queued: Cell<bool>,
 }
@@ -242,9 +233,7 @@ impl<D: Disk> Drop for LogShared<D> {
     fn drop(&mut self) {
         self.storage.cache.evict_log(self.number.get());
         self.storage.files.close_log(self.number.get());
-        if let Some(progress) = &self.state.borrow().journal_progress {
-            progress.mark_stuck();
-        }
+        self.state.borrow().journal.mark_stuck();
         self.forget_spares();
     }
 }
@@ -278,156 +267,27 @@ impl<D: Disk> Clone for Log<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// See [`crate::Storage::open_log`].
-    pub(crate) async fn open(
-        storage: &Rc<Shared<D>>,
-        id: LogId,
-        settings: Rc<TopicSettings>,
-        epoch: LeaderEpoch,
-        now: Timestamp,
-        replica_count: ReplicaCount,
-    ) -> Result<(Self, RecoveryReport), OpenError> {
-        let dir = log_dir(&storage.root, id);
-        let seed = id.checksum_seed();
-        Box::pin(storage.separate_from_predecessor(id)).await?;
-        let (recovered, report) =
-            recover::recover(storage, (id, &dir), now, settings.tiers(), None).await?;
-        let written = recovered.appender.written().offset;
-        let lacks_files = |journal: Rc<Journal<D>>| match recovered.generation {
-            0 => journal.last_generation(id).is_some(),
-            INITIAL_GENERATION => {
-                written == Offset::ZERO && journal.first_initial_offset(id) > Some(written)
-            }
-            _ => false,
-        };
-        if replica_count == ReplicaCount::Single && storage.journal().is_some_and(lacks_files) {
-            // The log has lost its log-start file or its segments, perhaps with its whole folder.
-            let elsewhere = Box::pin(storage.find_elsewhere(id)).await?;
-            if !elsewhere.is_empty() {
-                return Err(OpenError::Misplaced(elsewhere));
-            }
-        }
-        let declared_start = recovered.declared_start;
-        let state = State::new(seed, epoch, settings, storage, recovered, now);
-        let shared = LogShared {
-            id,
-            name: RefCell::new(id.to_string().into()),
-            dir: Switchable::new(dir),
-            number: Cell::new(storage.next_instance_number()),
-            is_prefetching_index: Cell::new(false),
-            background_loads: Cell::new(0),
-            cursors: RefCell::default(),
-            tail: storage.tails.tail(written),
-            storage: Switchable::new(Rc::clone(storage)),
-            state: RefCell::new(state),
-            watch: Rc::default(),
-            device_gate: Rc::default(),
-            prealloc_gate: Rc::default(),
-            changes_gate: Rc::default(),
-            compaction_gate: Rc::default(),
-            stop_requests: Cell::default(),
-            tombstones_from: Cell::new(Offset(u64::MAX)),
-            is_queued: Cell::default(),
-        };
-        let log = Self {
-            shared: Rc::new(shared),
-        };
-        if replica_count == ReplicaCount::Single {
-            log.adopt_generation(declared_start).await?;
-        }
-        log.replay_at_open().await?;
-        Ok((log, report))
-    }
-
-    /// Appends one complete frame (header, batch, padding) from a producer, given in any number of
-    /// chunks. Validates it, checks the producer state, and assigns the offset and epoch. A
-    /// rejected frame leaves the log unchanged. Transactional batches are rejected; use
-    /// [`Log::append_transactional`] for those.
-    ///
-    /// # Errors
-    /// [`AppendError`], whose code is returned to the producer.
-    pub fn append(&self, now: Timestamp, chunks: &[Bytes]) -> Result<Appended, AppendError> {
-        self.append_input(now, ProducerInput::Frame(chunks), TransactionMode::Plain)
-    }
-
-    /// Like [`Log::append`], for one record batch without a frame, as Kafka clients send it. The
-    /// frame is built around it in the append buffer, so the batch is copied once and read once for
-    /// its CRC.
-    ///
-    /// # Errors
-    /// [`AppendError`], whose code is returned to the producer.
-    pub fn append_batch(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
-        self.append_input(now, ProducerInput::Batch(batch), TransactionMode::Plain)
-    }
-
-    /// Like [`Log::append_batch`], without the topic's limits on size and timestamps. It is for
-    /// records that the broker has already accepted in another log.
-    ///
-    /// # Errors
-    /// [`AppendError`].
-    pub fn append_copy(&self, now: Timestamp, batch: &[Bytes]) -> Result<Appended, AppendError> {
-        self.run_append(|state| {
-            let limits = state.produce_limits;
-            state.produce_limits.max_message_bytes = usize::MAX;
-            state.produce_limits.timestamp_before_max_ms = i64::MAX;
-            state.produce_limits.timestamp_after_max_ms = i64::MAX;
-            let appended = state.append(now, ProducerInput::Batch(batch), TransactionMode::Plain);
-            state.produce_limits = limits;
-            appended
-        })
-    }
-
-    fn append_input(
-        &self,
-        now: Timestamp,
-        input: ProducerInput<'_>,
-        mode: TransactionMode,
-    ) -> Result<Appended, AppendError> {
-        let appended = self.run_append(|state| state.append(now, input, mode));
-        if let Err(AppendError::Sequence(SequenceError::TooManyProducers { .. })) = appended {
-            self.shared.storage.producers.warn(&self.name(), now);
-        }
-        appended
-    }
-
-    /// Runs an append, and wakes the waiters if it is acknowledged immediately.
-    fn run_append(
-        &self,
-        append: impl FnOnce(&mut State<D>) -> Result<Appended, AppendError>,
-    ) -> Result<Appended, AppendError> {
-        let (appended, acknowledged) = {
-            let mut state = self.shared.state.borrow_mut();
-            let before = state.ack_end();
-            let appended = append(&mut state)?;
-            (appended, state.ack_end() != before)
-        };
-        if acknowledged {
-            self.shared.watch.notify();
-        }
-        Ok(appended)
-    }
-
     /// Whether an idempotent batch with this stamp is known to be in sequence: it follows the
     /// producer's last batch or duplicates a remembered one. Returns `false` for an unknown
     /// producer.
     #[must_use]
     pub fn is_in_sequence(&self, stamp: &ProducerStamp) -> bool {
-        self.shared.state.borrow().producers.is_in_sequence(stamp)
+        self.state().producers.is_in_sequence(stamp)
     }
 
     /// Returns the base offset of the batch with this stamp, if it is one of the producer's
     /// remembered batches.
     #[must_use]
     pub fn offset_of_batch(&self, stamp: &ProducerStamp) -> Option<Offset> {
-        self.shared.state.borrow().producers.offset_of_batch(stamp)
+        self.state().producers.offset_of_batch(stamp)
     }
 
     /// Whether frames are pending and no task is writing. If so, the caller should spawn
     /// [`Log::write_pending`].
     #[must_use]
     pub fn needs_writer(&self) -> bool {
-        let state = self.shared.state.borrow();
-        state.latch.is_none()
+        let state = self.state();
+        !state.health.is_latched()
             && state.appender.has_pending()
             && !self.shared.device_gate.is_locked()
     }
@@ -435,52 +295,44 @@ impl<D: Disk> Log<D> {
     /// The first offset that can be read, from the disk or from the bucket.
     #[must_use]
     pub fn log_start(&self) -> Offset {
-        self.shared.state.borrow().log_start
+        self.state().log_start
     }
 
     /// Returns the offset below which all records are durable.
     #[must_use]
     pub fn durable_end(&self) -> Offset {
-        self.shared.state.borrow().appender.durable()
+        self.state().appender.durable()
     }
 
     /// Returns the offset below which all records are durable in the log's own files.
     fn in_log_end(&self) -> Offset {
-        self.shared.state.borrow().appender.in_log()
+        self.state().appender.in_log()
     }
 
     /// The offset that the next record gets.
     #[must_use]
     pub fn accepted_end(&self) -> Offset {
-        self.shared.state.borrow().appender.accepted().offset
+        self.state().appender.accepted().offset
     }
 
     /// Returns the offset below which records may be acknowledged: [`Log::durable_end`], or the
     /// accepted end with `write.caching`.
     #[must_use]
     pub fn ack_end(&self) -> Offset {
-        self.shared.state.borrow().ack_end()
+        self.state().ack_end()
     }
 
     /// Returns the end of the readable records, which never exceeds [`Log::ack_end`].
     #[must_use]
     pub fn readable_end(&self) -> Offset {
-        self.shared.state.borrow().readable_end()
+        self.state().readable_end()
     }
 
     /// Returns the end of the records written to files. With `write.caching` they may not be
     /// durable yet.
     #[must_use]
     pub fn written_end(&self) -> Offset {
-        self.shared.state.borrow().written_end()
-    }
-
-    /// Whether a frame of this length is within the limit on pending bytes. If not,
-    /// [`Log::changed`] resolves when the caller should check again.
-    #[must_use]
-    pub fn has_room(&self, len: usize) -> bool {
-        let state = self.shared.state.borrow();
-        state.latch.is_some() || state.has_room(len)
+        self.state().written_end()
     }
 
     /// Resolves when [`Log::ack_end`], [`Log::written_end`], [`Log::readable_end`],
@@ -501,61 +353,15 @@ impl<D: Disk> Log<D> {
     /// Bytes of frames that are accepted and not written.
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
-        self.shared.state.borrow().appender.pending_bytes()
-    }
-
-    /// Returns the reason why the log rejects appends, if it does.
-    #[must_use]
-    pub fn latch_reason(&self) -> Option<Latch> {
-        self.shared.state.borrow().latch.clone()
-    }
-
-    /// Whether the log is read-only, either permanently or until space is available.
-    #[must_use]
-    pub fn is_latched(&self) -> bool {
-        self.shared.state.borrow().latch.is_some()
-    }
-
-    /// Returns the log's problem for operators: why it [takes no appends](Log::latch_reason), or damage
-    /// found since it was opened. A full disk is reported until a write succeeds again.
-    #[must_use]
-    pub fn problem(&self) -> Option<LogProblem> {
-        let state = self.shared.state.borrow();
-        let full = state.is_full_reported.then_some(Latch::Full);
-        if let Some(latch) = state.latch.clone().or(full) {
-            return Some(LogProblem::Latched(latch));
-        }
-        if let Some(base) = state.suspects.first() {
-            return Some(LogProblem::Damaged(segment_name(*base).into()));
-        }
-        let lost = state.lost.iter().find(|lost| state.reports_loss(lost));
-        lost.copied().map(LogProblem::Lost)
-    }
-
-    /// Whether [`Log::problem`] would report a problem.
-    #[must_use]
-    pub fn has_problem(&self) -> bool {
-        let state = self.shared.state.borrow();
-        state.latch.is_some()
-            || state.is_full_reported
-            || !state.suspects.is_empty()
-            || state.lost.iter().any(|lost| state.reports_loss(lost))
-    }
-
-    /// Whether the disk was full at the last write.
-    #[must_use]
-    pub fn is_out_of_space(&self) -> bool {
-        self.shared.state.borrow().is_full_reported
+        self.state().appender.pending_bytes()
     }
 
     /// Signals that space may be available again, so that the next append is attempted immediately.
     /// If it fails, the log reports a full disk again.
     pub fn on_space_available(&self) {
-        let mut state = self.shared.state.borrow_mut();
-        state.is_full_reported = false;
-        if state.latch == Some(Latch::Full) {
-            state.retry();
-        }
+        let mut state = self.state_mut();
+        state.health.report_full(false);
+        state.health.clear_full();
         drop(state);
         self.shared.watch.notify();
     }
@@ -563,7 +369,7 @@ impl<D: Disk> Log<D> {
     /// Returns the largest epoch with data that is not above `epoch`, and its end offset.
     #[must_use]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         state
             .epochs
             .end_offset_for(epoch, state.appender.accepted().offset)
@@ -572,13 +378,13 @@ impl<D: Disk> Log<D> {
     /// Exempts this log from the shard's bound on producer state, so that producers on other logs
     /// cannot make its appends fail. Its producers still count toward the bound.
     pub fn admit_all_producers(&self) {
-        self.shared.state.borrow_mut().producer_share.exempt();
+        self.state_mut().producer_share.exempt();
     }
 
     /// Returns the producer of the oldest open transaction.
     #[must_use]
     pub fn oldest_transaction(&self) -> Option<ActiveProducer> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let open = state
             .producers
             .active()
@@ -589,33 +395,28 @@ impl<D: Disk> Log<D> {
     /// Returns the known idempotent producers, sorted by id.
     #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {
-        self.shared.state.borrow().producers.active().collect()
+        self.state().producers.active().collect()
     }
 
     /// Returns the largest timestamp in the log's segments. It may belong to a record that is not
     /// yet or no longer readable.
     #[must_use]
     pub fn max_timestamp(&self) -> Timestamp {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let largest = state.segments.iter().map(|segment| segment.max_timestamp);
         largest.max().unwrap_or(Timestamp::NONE)
     }
 
     /// Applies changed topic settings.
     pub fn apply_settings(&self, settings: Rc<TopicSettings>) {
-        {
-            let mut state = self.shared.state.borrow_mut();
-            state.acked_floor = state.ack_end().max(state.acked_floor);
-            state.produce_limits = settings.produce_limits();
-            state.settings = settings;
-        }
+        self.state_mut().apply_settings(settings);
         self.shared.watch.notify();
     }
 
     /// Returns the topic settings that the log currently uses.
     #[must_use]
     pub fn settings(&self) -> Rc<TopicSettings> {
-        Rc::clone(&self.shared.state.borrow().settings)
+        Rc::clone(&self.state().settings)
     }
 
     /// The log's identity.
@@ -636,7 +437,7 @@ impl<D: Disk> Log<D> {
     /// Returns the log's statistics.
     #[must_use]
     pub fn stats(&self) -> LogStats {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let indexes = state.segments.iter().filter_map(|s| s.index.as_ref());
         let indexes: usize = indexes.map(|index| index.heap_bytes()).sum();
         LogStats {
@@ -658,38 +459,16 @@ impl<D: Disk> Log<D> {
         Rc::downgrade(&self.shared)
     }
 
-    /// Prepares the log for removal: latches it and waits until no task uses its files. A write in
-    /// flight completes.
-    pub(crate) async fn retire(&self) -> (GateGuard, GateGuard, GateGuard, GateGuard) {
-        self.latch_permanently("the log has been removed");
-        let guards = (
-            self.without_compaction().await,
-            self.shared.device_gate.enter().await,
-            self.shared.prealloc_gate.enter().await,
-            self.shared.changes_gate.enter().await,
-        );
-        self.roll_back();
-        self.shared
-            .storage
-            .cache
-            .evict_log(self.shared.number.get());
-        self.shared
-            .storage
-            .files
-            .close_log(self.shared.number.get());
-        guards
-    }
-
     /// Latches the log permanently. The caller must hold the device gate.
     fn fail(&self, reason: &str) {
-        self.shared.state.borrow_mut().latch_permanently(reason);
+        self.state_mut().latch_permanently(reason);
         self.roll_back();
     }
 
     /// Latches the log permanently without holding the device gate. A write in flight completes,
     /// and the frames queued after it are dropped.
     fn latch_permanently(&self, reason: &str) {
-        self.shared.state.borrow_mut().latch_permanently(reason);
+        self.state_mut().latch_permanently(reason);
         match self.shared.device_gate.is_locked() {
             true => self.shared.watch.notify(),
             false => self.roll_back(),
@@ -698,14 +477,20 @@ impl<D: Disk> Log<D> {
 
     /// Rolls back the unwritten frames. No write may be in flight.
     fn roll_back(&self) {
-        self.shared.state.borrow_mut().roll_back_unacknowledged();
+        self.state_mut().roll_back_unacknowledged();
         self.after_rollback();
     }
 
     /// Truncates the tail cache after a rollback and wakes the waiters.
     fn after_rollback(&self) {
-        let end = self.shared.state.borrow().appender.submitted();
+        let end = self.state().appender.submitted();
         self.shared.tail.borrow_mut().truncate(end);
+        self.shared.watch.notify();
+    }
+
+    /// Resumes appends and reads.
+    fn end_truncation(&self) {
+        self.state_mut().health.end_truncation();
         self.shared.watch.notify();
     }
 }

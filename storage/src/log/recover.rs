@@ -17,7 +17,7 @@ use super::removal::{Disposal, Extent, Proof};
 use super::repair::ScanResult;
 use super::seal::SegmentEnd;
 use super::set_aside::TruncationBackup;
-use super::state::RecoveredLog;
+use super::state::{RecoveredLog, SetAsideFiles};
 use super::unreadable::PartialRead;
 use crate::appender::{Appender, LogPosition};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
@@ -33,6 +33,7 @@ use crate::space::Space;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::storage::{RecoveryReport, Shared};
 use crate::{Latch, OpenError};
+pub(super) use checkpoint::Checkpointer;
 use millrace_model::LeaderEpochs;
 use millrace_model::{LogId, Offset, Timestamp};
 pub(super) use skip_damage::{RepairPlan, write_lost_file};
@@ -433,9 +434,7 @@ impl<D: Disk> Recovery<'_, D> {
             has_lost_generation: self.has_lost_start && self.repair_plan.is_none(),
             latch: self.damage,
             lost: self.lost,
-            backups: self.backups,
-            kept: self.kept,
-            invalid_tail: self.invalid_tail,
+            set_aside: SetAsideFiles::new(self.backups, self.kept, self.invalid_tail),
             space: Space::of_file(self.last_file_len),
         };
         self.report

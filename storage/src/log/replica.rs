@@ -1,12 +1,11 @@
-//! Log operations for replication: appending a leader's frames unchanged, and starting leader
-//! epochs. Truncation is in `truncate`.
+//! Log operations for replication: leader epochs, reads for followers, and the limits on cleanup.
+//! A follower's append is in `append`, and its truncation in `truncate`.
 
 use super::state::State;
 use super::{FrameRun, Log};
 use crate::disk::Disk;
-use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::{ChangeError, ProducerSnapshot, ReadError};
-use millrace_model::{LeaderEpoch, LeaderEpochs, Offset, Timestamp};
+use millrace_model::{LeaderEpoch, LeaderEpochs, Offset};
 
 /// A log's start and end offsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,7 +33,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`ChangeError::Epoch`] if the log has records of a later epoch. Nothing is changed.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) -> Result<(), ChangeError> {
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         match state.epochs.latest() {
             Some(latest) if latest > epoch => Err(ChangeError::Epoch { epoch, latest }),
             _ => {
@@ -44,30 +43,10 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Appends a leader's frames with their offsets, epochs and checksums unchanged. They must
-    /// start at [`Log::accepted_end`], and their epochs must not decrease. Producer state and the
-    /// epoch cache are updated as on the leader.
-    ///
-    /// # Errors
-    /// [`ReplicaError`]. The frames before the rejected one are appended, as [`Log::accepted_end`]
-    /// shows; the rest have no effect.
-    pub fn append_replica(&self, now: Timestamp, run: &ReplicaRun) -> Result<(), ReplicaError> {
-        let (appended, acknowledged) = {
-            let mut state = self.shared.state.borrow_mut();
-            let before = state.ack_end();
-            let appended = state.append_replica(now, run);
-            (appended, state.ack_end() != before)
-        };
-        if acknowledged {
-            self.shared.watch.notify();
-        }
-        appended
-    }
-
     /// Returns the log's start and end offsets.
     #[must_use]
     pub fn ends(&self) -> LogEnds {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         LogEnds {
             stored: state.stored_start(),
             start: state.log_start,
@@ -82,7 +61,7 @@ impl<D: Disk> Log<D> {
     /// Returns `None` if no segment was deleted, or if a full disk prevented recording the state.
     #[must_use]
     pub fn start_snapshot(&self) -> Option<ProducerSnapshot> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let deleted = state.deleted.as_ref()?;
         let is_current = (state.stored_start()..=state.local_start()).contains(&deleted.end);
         is_current.then(|| ProducerSnapshot {
@@ -95,7 +74,7 @@ impl<D: Disk> Log<D> {
     /// here. A replicated log must never reuse an offset within an epoch, so a write that was sent
     /// cannot be rolled back, even on a full disk.
     pub fn stream_writes(&self, streams: bool) {
-        self.shared.state.borrow_mut().streams_writes = streams;
+        self.state_mut().write_mode.set_streaming(streams);
     }
 
     /// Like [`Log::read`], for a follower: the range is [`LogEnds::stored`] to
@@ -115,7 +94,7 @@ impl<D: Disk> Log<D> {
             .await
         {
             Err(error @ ReadError::Damaged { .. }) => {
-                let end_offset = end_offset.min(self.shared.state.borrow().streamable_range_end());
+                let end_offset = end_offset.min(self.state().streamable_range_end());
                 let runs = self
                     .read_from_damaged_block(from, max_bytes, end_offset)
                     .await;
@@ -130,7 +109,7 @@ impl<D: Disk> Log<D> {
     /// so that reading it starts no I/O.
     #[must_use]
     pub fn is_in_tail(&self, offset: Offset) -> bool {
-        let appender = &self.shared.state.borrow().appender;
+        let appender = &self.state().appender;
         (appender.written().offset..appender.readable()).contains(&offset)
             || self.shared.tail.borrow().find(offset).is_some()
     }
@@ -138,47 +117,47 @@ impl<D: Disk> Log<D> {
     /// Returns the log's leader epoch cache.
     #[must_use]
     pub fn leader_epochs(&self) -> LeaderEpochs {
-        self.shared.state.borrow().epochs.clone()
+        self.state().epochs.clone()
     }
 
     /// Prevents retention from deleting records at or above `offset`, so that uncommitted records
     /// never expire.
     pub fn retain_from(&self, offset: Offset) {
-        self.shared.state.borrow_mut().retain_from = offset;
+        self.state_mut().cleanup.limit_retention(offset);
     }
 
     /// Limits compaction to offsets below `offset`, the committed end. An uncommitted record may be
     /// truncated, and the record that it superseded would then be missing. Transactions with a
     /// marker below `offset` are also completed.
     pub fn compact_below(&self, offset: Offset) {
-        let mut state = self.shared.state.borrow_mut();
-        state.compact_below = offset;
+        let mut state = self.state_mut();
+        state.cleanup.limit_compaction(offset);
         state.commit(offset);
     }
 
     /// Makes compaction keep tombstones and transaction markers at or above `offset`, because
     /// another replica still has to copy them. A pass that began with a higher bound is abandoned.
     pub fn retain_tombstones_from(&self, offset: Offset) {
-        self.shared.tombstones_from.set(offset);
+        self.compaction().retain_tombstones_from(offset);
     }
 
     /// Returns the bound of [`Log::retain_tombstones_from`].
     #[must_use]
     pub fn tombstones_retained_from(&self) -> Offset {
-        self.shared.tombstones_from.get()
+        self.compaction().tombstones_from()
     }
 
     /// Returns an offset at and above which compaction has removed nothing, here or on the replica
     /// that this log was copied from.
     #[must_use]
     pub fn compacted_end(&self) -> Offset {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let segments = || state.segments.iter();
         let was_compacted = segments().any(|segment| segment.compacted_to > Offset::ZERO);
         if !state.settings.cleanup_policy.compacts() && !was_compacted {
             return Offset::ZERO;
         }
-        let replacing = state.replacing.as_ref().map(|range| range.end);
+        let replacing = state.segments.replacement().map(|range| range.end);
         let ends = segments().map(|segment| segment.complete_from);
         ends.chain(replacing).max().unwrap_or_default()
     }
@@ -187,5 +166,35 @@ impl<D: Disk> Log<D> {
     /// records are visible.
     pub fn notify(&self) {
         self.shared.watch.notify();
+    }
+
+    /// Returns the leader epoch of an offset that recovery has reached.
+    #[must_use]
+    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let state = self.state();
+        let found = state
+            .epochs
+            .starts()
+            .iter()
+            .rfind(|it| it.start <= offset)?;
+        (offset < state.ack_end()).then_some(found.epoch)
+    }
+
+    /// Returns the base offset of the segment that has `offset`.
+    #[must_use]
+    pub fn segment_start(&self, offset: Offset) -> Offset {
+        let state = self.state();
+        state
+            .segments
+            .containing(offset)
+            .map_or(offset, |it| it.base)
+    }
+
+    /// Whether a segment was sealed since the last maintenance while the log exceeded its retention
+    /// limits. The broker can then run retention early, so that the next
+    /// segment reuses a deleted file.
+    #[must_use]
+    pub fn exceeds_retention_size(&self) -> bool {
+        self.state().cleanup.exceeds_retention()
     }
 }

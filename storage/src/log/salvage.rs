@@ -1,13 +1,15 @@
 //! Reads the intact frames of a log that may be damaged, for its own repair or another replica's.
 
 use super::Log;
+use super::copy::CopyResult;
 use super::unreadable::PartialRead;
-use crate::Latch;
 use crate::disk::{Disk, DiskError, OpenMode};
 use crate::layout::segment_base;
 use crate::position::Position;
+use millrace_macros::boxed;
 use millrace_model::{
-    FRAME_ALIGN, FRAME_HEADER_LEN, Frame, FrameHeader, LeaderEpoch, Offset, WriteHeader,
+    FRAME_ALIGN, FRAME_HEADER_LEN, Frame, FrameHeader, Gap, GapCause, LeaderEpoch, Offset,
+    WriteHeader,
 };
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -93,8 +95,7 @@ impl<D: Disk> IntactFrames<D> {
             };
             let PartialRead { page, error } = self
                 .log
-                .shared
-                .storage
+                .storage()
                 .read_partial(file, self.window_at.plus(self.window.len()).0, READ_LEN)
                 .await?;
             self.error = self.error.take().or(error);
@@ -114,7 +115,7 @@ impl<D: Disk> IntactFrames<D> {
     }
 }
 
-/// The result of [`Log::journaled_frames`].
+/// The result of [`Salvage::journaled_frames`].
 #[derive(Default)]
 pub(super) struct JournaledFrames {
     pub(super) intact: VecDeque<(FrameHeader, Vec<u8>)>,
@@ -122,28 +123,20 @@ pub(super) struct JournaledFrames {
     pub(super) unreadable: Vec<Range<Offset>>,
 }
 
-impl<D: Disk> Log<D> {
-    /// Returns the leader epoch of an offset that recovery has reached.
-    #[must_use]
-    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let state = self.shared.state.borrow();
-        let found = state
-            .epochs
-            .starts()
-            .iter()
-            .rfind(|it| it.start <= offset)?;
-        (offset < state.ack_end()).then_some(found.epoch)
-    }
+/// Reads a log's files and journal runs without relying on its indexes.
+pub(super) struct Salvage<'a, D: Disk> {
+    log: &'a Log<D>,
+}
 
-    /// Returns whether recovery has stopped at damage, so that the log has not loaded its later frames.
-    pub(super) fn is_partly_recovered(&self) -> bool {
-        matches!(self.latch_reason(), Some(Latch::Damaged { .. }))
+impl<'a, D: Disk> Salvage<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
     }
 
     /// Returns the offsets and the size of each of the log's runs in the journal, in offset order.
     pub(super) fn journal_runs(&self) -> Vec<(Range<Offset>, usize)> {
-        let journal = self.shared.storage.journal();
-        let runs = journal.map(|it| it.runs_of(self.shared.id, self.generation()));
+        let journal = self.log.storage().journal();
+        let runs = journal.map(|it| it.runs_of(self.log.id(), self.log.generation()));
         let runs = runs.into_iter().flatten();
         runs.map(|it| (it.run.base..it.run.next, it.len()))
             .collect()
@@ -156,10 +149,10 @@ impl<D: Disk> Log<D> {
         offsets: Range<Offset>,
         target_bytes: usize,
     ) -> Result<JournaledFrames, DiskError> {
-        let (id, mut found) = (self.shared.id, JournaledFrames::default());
+        let (id, mut found) = (self.log.id(), JournaledFrames::default());
         let Some(journal) = self
-            .shared
-            .storage
+            .log
+            .storage()
             .journal()
             .filter(|it| it.has_needed_runs(id))
         else {
@@ -167,13 +160,13 @@ impl<D: Disk> Log<D> {
         };
         let (mut next, mut len) = (offsets.start, 0);
         let _read_guard = journal.lock_for_read(id).await;
-        for run in journal.runs_of(id, self.generation()) {
+        for run in journal.runs_of(id, self.log.generation()) {
             if run.run.next <= next || run.run.base >= offsets.end || len >= target_bytes {
                 continue;
             }
             let (page, range) = match journal.read(&run.frames).await {
                 Err(error) if error.is_medium_error() => {
-                    tracing::error!(log = %self.name(), from = %run.run.base, to = %run.run.next, %error, "records in the journal are unreadable");
+                    tracing::error!(log = %self.log.name(), from = %run.run.base, to = %run.run.next, %error, "records in the journal are unreadable");
                     found.unreadable.push(run.run.base..run.run.next);
                     continue;
                 }
@@ -193,7 +186,7 @@ impl<D: Disk> Log<D> {
 
     /// Lists the segment files, including those beyond the damage at which recovery stopped.
     pub(super) async fn segment_files(&self) -> Result<Vec<Offset>, DiskError> {
-        let entries = self.shared.storage.disk.list(&self.shared.dir).await?;
+        let entries = self.log.storage().disk.list(self.log.dir()).await?;
         Ok(entries
             .iter()
             .filter_map(|it| segment_base(&it.name))
@@ -202,19 +195,19 @@ impl<D: Disk> Log<D> {
 
     pub(super) async fn intact_frames(&self, base: Offset) -> Result<IntactFrames<D>, DiskError> {
         let file = match self
-            .shared
-            .storage
+            .log
+            .storage()
             .disk
-            .open(&self.path(base), OpenMode::Read)
+            .open(&self.log.path(base), OpenMode::Read)
             .await
         {
             Err(error) if error.is_not_found() => None,
             file => Some(file?),
         };
         Ok(IntactFrames {
-            log: self.clone(),
+            log: self.log.clone(),
             file,
-            seed: self.shared.id.checksum_seed(),
+            seed: self.log.id().checksum_seed(),
             window: Vec::new(),
             window_at: Position::ZERO,
             position: Position::ZERO,
@@ -232,11 +225,7 @@ impl<D: Disk> Log<D> {
         offset: Offset,
     ) -> Result<IntactFrames<D>, DiskError> {
         let mut frames = self.intact_frames(base).await?;
-        let nearest = {
-            let index = &self.shared.state.borrow().salvage_index;
-            let entry = index.range((base, base)..=(base, offset)).next_back();
-            entry.map(|(_, frame)| *frame)
-        };
+        let nearest = self.log.state().damage.nearest_intact_frame(base, offset);
         if let Some((first, position)) = nearest {
             (frames.window_at, frames.position) = (position.block_floor(), position);
             if frames
@@ -245,7 +234,7 @@ impl<D: Disk> Log<D> {
                 .is_none_or(|it| it.base_offset != first)
             {
                 // The file has been replaced or further damaged.
-                self.shared.state.borrow_mut().salvage_index.clear();
+                self.log.state_mut().damage.forget_intact_frames();
                 frames = self.intact_frames(base).await?;
             }
         }
@@ -261,8 +250,8 @@ impl<D: Disk> Log<D> {
                 } else {
                     header.base_offset
                 };
-                let index = &mut self.shared.state.borrow_mut().salvage_index;
-                index.insert((base, from), (header.base_offset, indexed_at));
+                let damage = &mut self.log.state_mut().damage;
+                damage.add_intact_frame(base, from, (header.base_offset, indexed_at));
             }
             if header.next_offset() > offset {
                 break;
@@ -272,6 +261,104 @@ impl<D: Disk> Log<D> {
             previous_end = (frames.expected, frames.position);
         }
         frames.expected = offset;
+        Ok(frames)
+    }
+
+    pub(super) async fn read_from_file(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<CopyResult, DiskError> {
+        let (mut next, mut copy) = (offsets.start, Vec::new());
+        let mut gap = GapCause::Missing.until(offsets.end);
+        let files = self.segment_files().await?;
+        let Some(base) = files.into_iter().rfind(|it| *it <= next) else {
+            return Ok(Err(gap));
+        };
+        let mut frames = self.intact_frames_from(base, next).await?;
+        while next < offsets.end
+            && let Some(frame) = frames.next().await?
+            && (copy.is_empty() || copy.len() + frame.len() <= READ_LEN)
+        {
+            if frame.header().base_offset > next {
+                gap.end = frame.header().base_offset;
+                break;
+            }
+            copy.extend_from_slice(frame.bytes());
+            next = frame.next_offset();
+        }
+        if frames.error.is_some() {
+            gap.cause = GapCause::Unreadable;
+        }
+        Ok(frames_or(copy, gap))
+    }
+
+    #[boxed]
+    pub(super) async fn last_record(
+        &self,
+        end: Offset,
+    ) -> Result<Option<(Offset, LeaderEpoch)>, DiskError> {
+        let last_below = |it: Offset| it.min(end).0.checked_sub(1).map(Offset);
+        if !self.log.is_partly_recovered() {
+            let last = last_below(self.log.ack_end());
+            return Ok(last.map(|it| (it, self.log.epoch_at(it).unwrap_or_default())));
+        }
+        let last_of = |it: FrameHeader| last_below(it.next_offset()).zip(Some(it.leader_epoch));
+        let (mut runs, mut journaled) = (self.journal_runs(), None);
+        runs.retain(|(offsets, _)| offsets.start < end);
+        while journaled.is_none()
+            && let Some((run, _)) = runs.pop()
+        {
+            let frames = self.journaled_frames(run.start..run.end.min(end), usize::MAX);
+            journaled = frames.await?.intact.back().and_then(|(it, _)| last_of(*it));
+        }
+        let files = self.segment_files().await?;
+        for base in files.into_iter().rev().filter(|it| *it < end) {
+            let (mut frames, mut last) = (self.intact_frames(base).await?, None);
+            while let Some(header) = frames.next().await?.map(|it| *it.header())
+                && header.base_offset < end
+            {
+                last = last_of(header);
+            }
+            if last.is_some() {
+                return Ok(last.max(journaled));
+            }
+        }
+        Ok(journaled)
+    }
+
+    #[boxed]
+    pub(super) async fn check_readable(&self) -> Result<(), DiskError> {
+        let storage = self.log.storage();
+        for base in self.log.damaged_bases() {
+            // A missing file is ordinary damage.
+            let Ok(file) = storage
+                .disk
+                .open(&self.log.path(base), OpenMode::Read)
+                .await
+            else {
+                continue;
+            };
+            let mut at = self.log.state_mut().damage.resume_check(base);
+            loop {
+                let read = storage.read_partial(&file, at, READ_LEN).await?;
+                if let Some(error) = read.error {
+                    self.log.state_mut().damage.suspend_check(base, at);
+                    return Err(error);
+                }
+                if read.page.as_ref().len() < READ_LEN {
+                    break;
+                }
+                at += READ_LEN as u64;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn frames_or(frames: Vec<u8>, gap: Gap) -> CopyResult {
+    if frames.is_empty() {
+        Err(gap)
+    } else {
         Ok(frames)
     }
 }

@@ -100,12 +100,7 @@ impl<D: Disk> Log<D> {
         while let Some(closed) = self.first_closed_before(base) {
             self.seal(closed).await?;
         }
-        let has_file = self
-            .shared
-            .state
-            .borrow()
-            .segment(base)
-            .is_some_and(|s| s.has_file);
+        let has_file = self.state().segments.has_file(base);
         if !has_file {
             self.create_file(base).await?;
         }
@@ -113,7 +108,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn first_closed_before(&self, base: Offset) -> Option<Offset> {
-        let state = self.shared.state.borrow();
+        let state = self.state();
         let mut unsealed = state
             .segments
             .iter()
@@ -124,13 +119,14 @@ impl<D: Disk> Log<D> {
     /// Seals a closed segment, all of whose frames are written.
     pub(super) async fn seal(&self, base: Offset) -> Result<(), DiskError> {
         self.set_aside_invalid_tail().await?;
-        if self.shared.state.borrow().has_unsynced_writes() {
+        if self.state().has_unsynced_writes() {
             self.sync_written().await?;
         }
         let end = {
-            let state = self.shared.state.borrow();
+            let state = self.state();
             let segment = state
-                .segment(base)
+                .segments
+                .at(base)
                 .expect("an unsealed segment is never removed");
             let Stage::Closed(end_state) = &segment.stage else {
                 panic!("a segment is closed before it is sealed");
@@ -147,16 +143,16 @@ impl<D: Disk> Log<D> {
         end.write(&self.shared.storage, &*file).await?;
         drop(file);
         self.shared.storage.files.close(self.key(base));
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         let segment = state
-            .segment_mut(base)
+            .segments
+            .at_mut(base)
             .expect("an unsealed segment is never removed");
         segment.stage = end.stage();
         let next = segment.end;
         state.appender.mark_sealed_before(next);
-        drop(state);
-        let exceeds_retention = self.expired().segments > 0;
-        self.shared.state.borrow_mut().exceeds_retention_size = exceeds_retention;
+        let exceeds_retention = state.expired().segments > 0;
+        state.cleanup.set_exceeds_retention(exceeds_retention);
         Ok(())
     }
 
@@ -168,15 +164,15 @@ impl<D: Disk> Log<D> {
         // A write that failed on a full disk may have left a file of this name open. Data written
         // to that handle would be lost when the file is replaced.
         storage.files.close(self.key(base));
-        let spare = self.shared.state.borrow_mut().spares.pop();
+        let spare = self.state_mut().spares.pop();
         let len = match spare {
             Some(spare) => self.use_spare(spare, &path).await?,
             None => create_empty(&storage.disk, &path).await?,
         };
         storage.disk.sync_dir(&self.shared.dir).await?;
-        let mut state = self.shared.state.borrow_mut();
+        let mut state = self.state_mut();
         state.space = Space::of_file(len);
-        if let Some(segment) = state.segment_mut(base) {
+        if let Some(segment) = state.segments.at_mut(base) {
             segment.has_file = true;
         }
         Ok(())
@@ -193,7 +189,7 @@ impl<D: Disk> Log<D> {
     /// Removes the files that are kept for reuse, so that other logs can use their space.
     pub async fn release_spares(&self) {
         let (storage, dir) = (&self.shared.storage, &self.shared.dir);
-        let spares = std::mem::take(&mut self.shared.state.borrow_mut().spares);
+        let spares = std::mem::take(&mut self.state_mut().spares);
         for Spare { name, len } in spares {
             storage.recycled_bytes.update(|it| it.saturating_sub(len));
             // The next recovery removes a file that remains.
@@ -210,7 +206,7 @@ impl<D: Disk> Log<D> {
         storage.cache.evict_segment(self.key_of(segment));
         let (path, len) = (self.path(segment.base), segment.bytes());
         let fits_budget = storage.recycled_bytes.get() + len <= storage.limits.recycled_bytes;
-        let needs_spare = self.shared.state.borrow().spares.is_empty();
+        let needs_spare = self.state().spares.is_empty();
         if in_use || !fits_budget || !needs_spare {
             return storage.disk.remove_file(&path).await;
         }
@@ -223,12 +219,30 @@ impl<D: Disk> Log<D> {
         storage
             .recycled_bytes
             .set(storage.recycled_bytes.get() + len);
-        self.shared
-            .state
-            .borrow_mut()
-            .spares
-            .push(Spare { name, len });
+        self.state_mut().spares.push(Spare { name, len });
         Ok(())
+    }
+
+    /// Removes the files of merged segments, after making the compacted segments' names durable.
+    /// The caller must hold `changes_gate`.
+    pub(super) async fn remove_merged(&self) -> Result<(), DiskError> {
+        let (storage, dir) = (&self.shared.storage, &self.shared.dir);
+        if self.last_merged().is_none() {
+            return Ok(());
+        }
+        storage.disk.sync_dir(dir).await?;
+        while let Some(base) = self.last_merged() {
+            match storage.disk.remove_file(&self.path(base)).await {
+                Err(error) if !error.is_not_found() => return Err(error),
+                _ => {}
+            }
+            self.state_mut().segments.on_merged_removed();
+        }
+        storage.disk.sync_dir(dir).await
+    }
+
+    fn last_merged(&self) -> Option<Offset> {
+        self.state().segments.last_merged()
     }
 }
 

@@ -6,12 +6,12 @@
 
 use super::Log;
 use super::removal::TEMPORARY_FILE;
-use super::salvage::READ_LEN;
+use super::salvage::{READ_LEN, Salvage};
 use crate::ReadError;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
-use crate::kept_file::KeptFile;
 use crate::position::Position;
-use millrace_model::{Frame, FrameHeader, LeaderEpoch, Offset};
+use millrace_macros::boxed;
+use millrace_model::{Frame, LeaderEpoch, Offset};
 use std::ops::Range;
 
 /// The suffix of an empty file that makes the next truncation keep its segments.
@@ -70,12 +70,20 @@ impl TruncationBackup {
     }
 }
 
-impl<D: Disk> Log<D> {
-    /// Durably copies the intact local records from `from` on, if there are any.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the call can be repeated.
-    pub async fn set_aside(
+/// Copies the records that a truncation will remove.
+pub(super) struct SetAside<'a, D: Disk> {
+    log: &'a Log<D>,
+    salvage: Salvage<'a, D>,
+}
+
+impl<'a, D: Disk> SetAside<'a, D> {
+    pub(super) const fn new(log: &'a Log<D>) -> Self {
+        let salvage = Salvage::new(log);
+        Self { log, salvage }
+    }
+
+    #[boxed]
+    pub(super) async fn set_aside(
         &self,
         from: Offset,
         is_committed: bool,
@@ -83,26 +91,22 @@ impl<D: Disk> Log<D> {
         let Some(backup) = self.missing_backup(from, is_committed).await? else {
             return Ok(None);
         };
-        let _guard = self.shared.changes_gate.enter().await;
-        let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
+        let _guard = self.log.changes_gate().enter().await;
+        let (disk, dir) = (&self.log.storage().disk, self.log.dir());
         let temp_path = dir.join(TEMPORARY_FILE);
-        let file = self.create_temporary(&temp_path).await?;
+        let file = self.log.storage().create_temporary(&temp_path).await?;
         if let Err(error) = self.write_backup(&file, backup).await {
             let _ = disk.remove_file(&temp_path).await;
             return Err(error);
         }
         disk.rename(&temp_path, &dir.join(backup.name())).await?;
         disk.sync_dir(dir).await?;
-        self.shared.state.borrow_mut().backups.push(backup);
+        self.log.state_mut().set_aside.add_backup(backup);
         Ok(Some(backup))
     }
 
-    /// Like [`Log::set_aside`], but needs no free space: the next truncation renames the segments
-    /// that have these records. It must not be above [`Log::segment_start`] of `from`.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the call can be repeated.
-    pub async fn set_aside_segments(
+    #[boxed]
+    pub(super) async fn set_aside_segments(
         &self,
         from: Offset,
         is_committed: bool,
@@ -110,25 +114,20 @@ impl<D: Disk> Log<D> {
         let Some(backup) = self.missing_backup(from, is_committed).await? else {
             return Ok(None);
         };
-        if !self.is_partly_recovered() {
-            let _guard = self.shared.device_gate.enter().await;
-            self.write_all().await?;
-        } else if let Some((offsets, _)) = self.journal_runs().first() {
+        if !self.log.is_partly_recovered() {
+            let _guard = self.log.device_gate().enter().await;
+            self.log.write_all().await?;
+        } else if let Some((offsets, _)) = self.salvage.journal_runs().first() {
             self.set_aside(offsets.start.max(from), is_committed)
                 .await?;
         }
-        let dir = &self.shared.dir;
-        self.create_temporary(&dir.join(backup.pending_name()))
+        let dir = self.log.dir();
+        self.log
+            .storage()
+            .create_temporary(&dir.join(backup.pending_name()))
             .await?;
-        self.shared.storage.disk.sync_dir(dir).await?;
+        self.log.storage().disk.sync_dir(dir).await?;
         Ok(Some(backup))
-    }
-
-    /// Returns the base offset of the segment that has `offset`.
-    #[must_use]
-    pub fn segment_start(&self, offset: Offset) -> Offset {
-        let state = self.shared.state.borrow();
-        state.segment_of(offset).map_or(offset, |it| it.base)
     }
 
     /// Describes the local records from `from` on, unless there are none or they are set aside.
@@ -137,31 +136,28 @@ impl<D: Disk> Log<D> {
         from: Offset,
         is_committed: bool,
     ) -> Result<Option<TruncationBackup>, DiskError> {
-        let last = self.last_record(Offset(u64::MAX)).await?;
+        let last = self.log.last_record(Offset(u64::MAX)).await?;
         let backup = last.map(|(last, epoch)| TruncationBackup {
-            from: from.max(self.local_start()),
+            from: from.max(self.log.local_start()),
             to: last.plus(1),
             epoch,
             is_committed,
         });
-        Ok(backup.filter(|it| it.from < it.to && !self.backups().contains(it)))
+        Ok(backup.filter(|it| it.from < it.to && !self.log.backups().contains(it)))
     }
 
-    /// Estimates the bytes that [`Log::set_aside`] would write.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the call can be repeated.
-    pub async fn backup_len(&self, from: Offset) -> Result<u64, DiskError> {
-        if !self.is_partly_recovered() {
-            return Ok(self.estimate_len(from..self.ack_end()));
+    #[boxed]
+    pub(super) async fn backup_len(&self, from: Offset) -> Result<u64, DiskError> {
+        if !self.log.is_partly_recovered() {
+            return Ok(self.log.estimate_len(from..self.log.ack_end()));
         }
-        let runs = self.journal_runs().into_iter();
+        let runs = self.salvage.journal_runs().into_iter();
         let runs = runs.filter(|(offsets, _)| offsets.end > from);
         let mut len = runs.map(|(_, len)| len as u64).sum();
-        let disk = &self.shared.storage.disk;
+        let disk = &self.log.storage().disk;
         for base in self.files_from(from).await? {
             len += disk
-                .open(&self.path(base), OpenMode::Read)
+                .open(&self.log.path(base), OpenMode::Read)
                 .await?
                 .len()
                 .await?;
@@ -169,72 +165,9 @@ impl<D: Disk> Log<D> {
         Ok(len)
     }
 
-    /// Returns the offset and epoch of the last record below `end`, even beyond the damage at which
-    /// recovery has stopped, or in the journal.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the call can be repeated.
-    pub async fn last_record(
-        &self,
-        end: Offset,
-    ) -> Result<Option<(Offset, LeaderEpoch)>, DiskError> {
-        let last_below = |it: Offset| it.min(end).0.checked_sub(1).map(Offset);
-        if !self.is_partly_recovered() {
-            let last = last_below(self.ack_end());
-            return Ok(last.map(|it| (it, self.epoch_at(it).unwrap_or_default())));
-        }
-        let last_of = |it: FrameHeader| last_below(it.next_offset()).zip(Some(it.leader_epoch));
-        let (mut runs, mut journaled) = (self.journal_runs(), None);
-        runs.retain(|(offsets, _)| offsets.start < end);
-        while journaled.is_none()
-            && let Some((run, _)) = runs.pop()
-        {
-            let frames = self.journaled_frames(run.start..run.end.min(end), usize::MAX);
-            journaled = frames.await?.intact.back().and_then(|(it, _)| last_of(*it));
-        }
-        let files = self.segment_files().await?;
-        for base in files.into_iter().rev().filter(|it| *it < end) {
-            let (mut frames, mut last) = (self.intact_frames(base).await?, None);
-            while let Some(header) = frames.next().await?.map(|it| *it.header())
-                && header.base_offset < end
-            {
-                last = last_of(header);
-            }
-            if last.is_some() {
-                return Ok(last.max(journaled));
-            }
-        }
-        Ok(journaled)
-    }
-
-    /// Returns the log's files of truncated records.
-    #[must_use]
-    pub fn backups(&self) -> Vec<TruncationBackup> {
-        self.shared.state.borrow().backups.clone()
-    }
-
-    /// Returns the files that recovery has set aside.
-    #[must_use]
-    pub fn kept_files(&self) -> Vec<KeptFile> {
-        self.shared.state.borrow().kept.clone()
-    }
-
-    /// Sets aside the tail that recovery had to leave in place. The caller must hold the device gate.
-    pub(super) async fn set_aside_invalid_tail(&self) -> Result<(), DiskError> {
-        let Some(tail) = self.shared.state.borrow().invalid_tail.clone() else {
-            return Ok(());
-        };
-        let kept = self.shared.storage.set_aside_tail(&self.shared.dir, &tail);
-        let kept = Box::pin(kept).await?;
-        let mut state = self.shared.state.borrow_mut();
-        state.invalid_tail = None;
-        state.kept.push(kept);
-        Ok(())
-    }
-
     /// Lists the segment files that can have records from `from` on.
     async fn files_from(&self, from: Offset) -> Result<Vec<Offset>, DiskError> {
-        let mut files = self.segment_files().await?;
+        let mut files = self.salvage.segment_files().await?;
         files.drain(..files.partition_point(|it| *it <= from).saturating_sub(1));
         Ok(files)
     }
@@ -249,17 +182,19 @@ impl<D: Disk> Log<D> {
             pending.extend_from_slice(frames);
             if pending.len() >= READ_LEN {
                 let len = pending.len() - pending.len() % BLOCK_LEN;
-                self.write_blocks(file, (at, pending.drain(..len).collect()))
+                self.log
+                    .storage()
+                    .write_blocks(file, (at, pending.drain(..len).collect()))
                     .await?;
                 at = at.plus(len);
             }
             Ok(())
         };
-        match self.is_partly_recovered() {
+        match self.log.is_partly_recovered() {
             true => self.copy_from_files(backup.from, &mut write).await?,
             false => self.copy_readable(backup, &mut write).await?,
         }
-        self.write_blocks(file, (at, pending)).await?;
+        self.log.storage().write_blocks(file, (at, pending)).await?;
         file.sync().await
     }
 
@@ -270,7 +205,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), DiskError> {
         let mut next = backup.from;
         while next < backup.to {
-            let runs = match self.read_for_replica(next, READ_LEN, backup.to).await {
+            let runs = match self.log.read_for_replica(next, READ_LEN, backup.to).await {
                 Err(ReadError::Disk(error)) if !error.is_not_found() => return Err(error),
                 Err(ReadError::Damaged { .. }) => {
                     next = self.copy_beside_damage(next..backup.to, write).await?;
@@ -278,8 +213,8 @@ impl<D: Disk> Log<D> {
                 }
                 runs => runs.unwrap_or_default(),
             };
-            let next_block = || self.offset_after(&self.block_range(next)?);
-            let next_segment = || Some(self.shared.state.borrow().segment_of(next)?.end);
+            let next_block = || self.log.offset_after(&self.log.block_range(next)?);
+            let next_segment = || Some(self.log.state().segments.containing(next)?.end);
             let end = runs
                 .last()
                 .map(|run| run.next)
@@ -300,18 +235,18 @@ impl<D: Disk> Log<D> {
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<Offset, DiskError> {
         let segment_end = self
-            .shared
-            .state
-            .borrow()
-            .segment_of(offsets.start)
+            .log
+            .state()
+            .segments
+            .containing(offsets.start)
             .map(|it| it.end);
         let end = segment_end
             .map_or(offsets.end, |it| it.min(offsets.end))
-            .min(self.written_end());
-        let next = match self.read_from_file(offsets.start..end).await? {
+            .min(self.log.written_end());
+        let next = match self.salvage.read_from_file(offsets.start..end).await? {
             Ok(frames) => {
                 write(&frames).await?;
-                let last = Frame::iter_stored(&frames, self.shared.id.checksum_seed()).last();
+                let last = Frame::iter_stored(&frames, self.log.id().checksum_seed()).last();
                 last.map_or(end, |it| it.next_offset())
             }
             Err(gap) => gap.end,
@@ -324,10 +259,12 @@ impl<D: Disk> Log<D> {
         from: Offset,
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        let journaled = self.journaled_frames(from..Offset(u64::MAX), usize::MAX);
+        let journaled = self
+            .salvage
+            .journaled_frames(from..Offset(u64::MAX), usize::MAX);
         let mut journaled = journaled.await?.intact;
         for base in self.files_from(from).await? {
-            let mut frames = self.intact_frames(base).await?;
+            let mut frames = self.salvage.intact_frames(base).await?;
             while let Some(frame) = frames.next().await? {
                 let end = frame.header().next_offset();
                 // The journal fills the gaps of the files.

@@ -14,27 +14,32 @@ use crate::scan::{Item, Scanner, Step};
 use crate::segment::{Segment, SegmentEndState, Stage};
 use crate::space::Space;
 use crate::start_file::MAX_START_FILE_LEN;
+use millrace_macros::boxed;
 use millrace_model::{FRAME_HEADER_LEN, WriteHeader};
 use std::rc::Rc;
 
 /// A smaller segment is scanned with one read, so it gets no checkpoint.
 const MIN_SEGMENT_LEN: u64 = 128 << 10;
 
-impl<D: Disk> Log<D> {
-    /// Prepares a [confirmed](Log::confirm_last_write) log for a quick recovery. It accepts no
-    /// appends afterwards.
-    ///
-    /// # Errors
-    /// [`DiskError`]; the next recovery then scans the active segment.
-    pub async fn checkpoint(&self) -> Result<(), DiskError> {
+/// Writes the checkpoint of a log that is being closed.
+pub(in crate::log) struct Checkpointer<'a, D: Disk> {
+    log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> Checkpointer<'a, D> {
+    pub(in crate::log) const fn new(log: &'a Log<D>) -> Self {
+        Self { log }
+    }
+
+    #[boxed]
+    pub(in crate::log) async fn checkpoint(&self) -> Result<(), DiskError> {
         let _guards = (
-            self.shared.device_gate.enter().await,
-            self.shared.prealloc_gate.enter().await,
+            self.log.device_gate().enter().await,
+            self.log.prealloc_gate().enter().await,
         );
         let (base, len, end) = {
-            let mut state = self.shared.state.borrow_mut();
-            let is_healthy =
-                state.latch.is_none() && state.suspects.is_empty() && !state.needs_repair;
+            let mut state = self.log.state_mut();
+            let is_healthy = state.health.is_intact() && state.damage.suspects().is_empty();
             let is_complete = |it: &&Segment| {
                 matches!(it.stage, Stage::Open) && it.has_file && it.end == state.appender.in_log()
             };
@@ -42,7 +47,7 @@ impl<D: Disk> Log<D> {
             let Some(mut last) = last.filter(|_| is_healthy) else {
                 return Ok(());
             };
-            state.truncating = Some(last.end);
+            state.health.begin_truncation(last.end);
             // An active segment is never compacted, so the trailer's field is free.
             last.compacted_to = last.complete_from;
             let len = last.data_end.plus(FRAME_HEADER_LEN).block_ceil().0;
@@ -53,9 +58,9 @@ impl<D: Disk> Log<D> {
             });
             (last.base, len, end)
         };
-        let storage = &self.shared.storage;
+        let storage = self.log.storage();
         if let Some(end) = end {
-            let path = self.shared.dir.join(CHECKPOINT_FILE);
+            let path = self.log.dir().join(CHECKPOINT_FILE);
             let file = storage
                 .disk
                 .open(&path, OpenMode::CreateNew(Durability::OnSync))
@@ -63,10 +68,10 @@ impl<D: Disk> Log<D> {
             return file.write_at(&storage.page_of(end.bytes()), 0).await;
         }
         // A scan also reads the space that was prepared for further writes.
-        let file = self.file(base, AccessMode::WriteOnSync).await?;
+        let file = self.log.file(base, AccessMode::WriteOnSync).await?;
         if file.len().await? > MIN_SEGMENT_LEN {
             file.truncate(len).await?;
-            self.shared.state.borrow_mut().space = Space::of_file(len);
+            self.log.state_mut().space = Space::of_file(len);
         }
         Ok(())
     }

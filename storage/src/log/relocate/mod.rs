@@ -11,13 +11,11 @@ use super::Log;
 use crate::disk::{Disk, DiskError};
 use crate::layout::{LOGS_DIR, log_dir, moving_dir};
 use crate::planted::{Planted, is_planted};
-use crate::space::Space;
 use crate::{ChangeError, Storage};
 pub use copy::MoveProgress;
 use copy::{LogCopy, Phase};
 use millrace_model::LogId;
 use pause::Pause;
-pub(super) use pause::PauseState;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -60,15 +58,13 @@ impl<D: Disk> LogMove<D> {
         log.check_writable()?;
         let target = &self.target.shared;
         assert!(
-            log.shared.storage.root != target.root,
+            log.storage().root != target.root,
             "a log moves to another directory"
         );
         let copy = LogCopy::new(log.clone(), Rc::clone(target));
         self.target.discard_copy(log.id()).await?;
         target.disk.create_dir_all(&copy.dir).await?;
-        log.shared
-            .stop_requests
-            .set(log.shared.stop_requests.get() + 1);
+        log.compaction().suspend();
         self.copies.push(copy);
         Ok(())
     }
@@ -138,9 +134,7 @@ impl<D: Disk> LogMove<D> {
 impl<D: Disk> Drop for LogMove<D> {
     fn drop(&mut self) {
         for LogCopy { log, .. } in &self.copies {
-            log.shared
-                .stop_requests
-                .set(log.shared.stop_requests.get() - 1);
+            log.compaction().resume();
         }
     }
 }
@@ -179,44 +173,21 @@ impl<D: Disk> CopiedMove<D> {
         let copies = &self.0.log_move.copies;
         if is_planted(Planted::MoveRemovesSourceFirst) {
             for LogCopy { log, .. } in copies {
-                let _ = log
-                    .shared
-                    .storage
-                    .disk
-                    .remove_dir_all(&log.shared.dir)
-                    .await;
+                let _ = log.storage().disk.remove_dir_all(log.dir()).await;
             }
         }
         let recorded = record.await;
         for copy in copies {
             match recorded {
-                Ok(()) => copy.log.switch_storage(copy),
+                Ok(()) => copy
+                    .log
+                    .switch_storage(&copy.target, copy.generation, copy.last_len()),
                 Err(_) => copy
                     .log
                     .latch_permanently("its move to another directory could not be recorded"),
             }
         }
         recorded
-    }
-}
-
-impl<D: Disk> Log<D> {
-    fn switch_storage(&self, copy: &LogCopy<D>) {
-        let (shared, target, id) = (&self.shared, &copy.target, self.id());
-        // With new keys, a reader that is opening a source file discards it and retries.
-        let number = shared.number.replace(target.next_instance_number());
-        shared.storage.files.close_log(number);
-        shared.storage.cache.evict_log(number);
-        shared.forget_spares();
-        if let Some(journal) = shared.storage.journal() {
-            journal.forget(id);
-        }
-        shared.storage.open.borrow_mut().remove(&id);
-        target.open.borrow_mut().insert(id, self.downgrade());
-        shared.storage.switch(Rc::clone(target), Rc::ptr_eq);
-        shared.dir.switch(log_dir(&target.root, id), PartialEq::eq);
-        self.enter_generation(copy.generation.unwrap_or_else(|| self.generation()));
-        shared.state.borrow_mut().space = Space::of_file(copy.last_len());
     }
 }
 

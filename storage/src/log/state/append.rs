@@ -3,13 +3,15 @@
 use super::State;
 use crate::disk::Disk;
 use crate::log::producer_input::{ProducerInput, TransactionMode};
-use crate::planted::{Planted, is_planted};
 use crate::producers::{ProducerShare, Producers, Verdict};
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::scan::FrameSummary;
 use crate::segment::{Segment, SegmentEndState, Stage, is_in_future};
-use crate::{AppendError, Appended, Latch};
-use millrace_model::{FRAME_HEADER_LEN, Frame, MAX_FRAME_LEN, ProducedFrame, Timestamp};
+use crate::{AppendError, Appended};
+use millrace_model::{
+    FRAME_HEADER_LEN, Frame, MARKER_FRAME_LEN, MAX_FRAME_LEN, ProduceLimits, ProducedFrame,
+    RecordBatch, Timestamp, TransactionFlow, TransactionMarker, frame_len_for,
+};
 
 /// The number of producers above which they expire during a copy, and not only in maintenance.
 const EAGER_EXPIRY_PRODUCERS: usize = 1_000;
@@ -21,36 +23,30 @@ impl<D: Disk> State<D> {
         now: Timestamp,
         input: ProducerInput<'_>,
         mode: TransactionMode,
+        limits: &ProduceLimits,
     ) -> Result<Appended, AppendError> {
         self.advance_clock(now);
         let len = input.frame_len();
         self.admit(len)?;
         if self.is_roll_due(len) {
-            let result = self.validate(len, input, mode);
+            let result = self.validate(len, input, mode, limits);
             self.appender.unstage();
             if let Some(appended) = result? {
                 return Ok(appended);
             }
             self.close_segment();
         }
-        let accepted = self.accept(len, input, mode);
+        let accepted = self.accept(len, input, mode, limits);
         self.appender.unstage();
-        if self.latch == Some(Latch::Full) && accepted.as_ref().is_ok_and(|a| !a.duplicate) {
-            self.latch = None;
+        if accepted.as_ref().is_ok_and(|a| !a.duplicate) {
+            self.health.clear_full();
         }
         accepted
     }
 
     /// Checks whether the log can currently accept a frame of this length.
     pub(in crate::log) fn admit(&self, len: usize) -> Result<(), AppendError> {
-        match &self.latch {
-            Some(Latch::Full) if self.clock >= self.probe_at => {}
-            Some(latch) => return Err(latch.clone().into()),
-            None => {}
-        }
-        if self.truncating.is_some() {
-            return Err(AppendError::Truncating);
-        }
+        self.health.admit(self.clock)?;
         if !(FRAME_HEADER_LEN..=MAX_FRAME_LEN).contains(&len) {
             return Err(AppendError::Length(len));
         }
@@ -64,7 +60,7 @@ impl<D: Disk> State<D> {
     /// allowed.
     pub(crate) fn has_room(&self, len: usize) -> bool {
         let pending = self.appender.pending_bytes();
-        pending == 0 || (pending + len <= self.pending_limit && self.drain_requests == 0)
+        pending == 0 || (pending + len <= self.pending_limit && !self.write_mode.is_draining())
     }
 
     /// Validates a frame without accepting it. Returns `Some` if it is a duplicate.
@@ -73,9 +69,10 @@ impl<D: Disk> State<D> {
         len: usize,
         input: ProducerInput<'_>,
         mode: TransactionMode,
+        limits: &ProduceLimits,
     ) -> Result<Option<Appended>, AppendError> {
         let buffer = self.appender.stage(len);
-        let frame = input.check(buffer, self.seed, &self.produce_limits, self.clock, mode)?;
+        let frame = input.check(buffer, self.seed, limits, self.clock, mode)?;
         find_duplicate(&self.producers, &self.producer_share, &frame, mode)
     }
 
@@ -116,14 +113,9 @@ impl<D: Disk> State<D> {
     /// Closes the active segment, so that the next frame starts a new one.
     pub(crate) fn close_segment(&mut self) {
         self.appender.begin_segment();
-        let Some(last) = self
-            .segments
-            .back_mut()
-            .filter(|s| matches!(s.stage, Stage::Open))
-        else {
-            return;
-        };
-        last.close(SegmentEndState::new(&self.epochs, &self.producers));
+        if let Some(last) = self.segments.open_mut() {
+            last.close(SegmentEndState::new(&self.epochs, &self.producers));
+        }
     }
 
     /// Copies the frame into the append buffer, validates it there, and assigns its offset.
@@ -132,10 +124,11 @@ impl<D: Disk> State<D> {
         len: usize,
         input: ProducerInput<'_>,
         mode: TransactionMode,
+        limits: &ProduceLimits,
     ) -> Result<Appended, AppendError> {
         let position = self.appender.accepted().clone();
         let buffer = self.appender.stage(len);
-        let frame = input.check(buffer, self.seed, &self.produce_limits, self.clock, mode)?;
+        let frame = input.check(buffer, self.seed, limits, self.clock, mode)?;
         if let Some(duplicate) =
             find_duplicate(&self.producers, &self.producer_share, &frame, mode)?
         {
@@ -169,9 +162,7 @@ impl<D: Disk> State<D> {
             accepted?;
             frames.advance(len);
         }
-        if self.latch == Some(Latch::Full) {
-            self.latch = None;
-        }
+        self.health.clear_full();
         Ok(())
     }
 
@@ -187,9 +178,6 @@ impl<D: Disk> State<D> {
             self.close_segment();
             frame = self.stage_replica(len, &copy)?;
         }
-        if is_planted(Planted::ForgottenSequences) {
-            frame.producer = None;
-        }
         self.commit_staged_copy(&frame);
         Ok(())
     }
@@ -199,7 +187,7 @@ impl<D: Disk> State<D> {
         if self.settings.cleanup_policy.compacts()
             && frame.base.plus(frame.records.into()) < frame.next
         {
-            self.tiering.copied_compacted_end = frame.next;
+            self.tiering.on_compacted_copy(frame.next);
         }
         self.accept_staged(frame);
         // A copy meets years of producers within seconds, and a segment's footer has them all.
@@ -235,22 +223,10 @@ impl<D: Disk> State<D> {
     pub(in crate::log) fn accept_staged(&mut self, frame: &FrameSummary) {
         let segment_base = self.appender.accepted().segment;
         let placement = self.appender.commit(frame.len, frame.next);
-        self.record_boundary(frame, placement);
-        if self
-            .segments
-            .back()
-            .is_none_or(|last| last.base != segment_base)
-        {
-            self.segments
-                .push_back(Segment::new(segment_base, self.clock));
-        }
-        let segment = self
-            .segments
-            .back_mut()
-            .expect("a missing entry was just pushed");
+        self.unsynced.on_accepted(frame, placement, self.clock);
+        let segment = self.segments.last_or_add(segment_base, self.clock);
         if let Some(at) = placement.write_at {
             segment.add_write(at);
-            self.buffered_since = self.clock;
         }
         segment.add_frame(placement.frame_at, frame);
         self.epochs.assign(frame.epoch, frame.base);
@@ -258,11 +234,75 @@ impl<D: Disk> State<D> {
             segment.add_aborted(aborted);
         }
         self.producer_share.set(self.producers.len());
-        self.in_use_since = Some(self.clock);
-        self.unsynced_since.get_or_insert(self.clock);
+        self.activity.on_use(self.clock);
         if self.has_small_cached_write() {
             self.appender.expose();
         }
+    }
+
+    /// See [`crate::Log::append_marker`].
+    pub(crate) fn append_marker(
+        &mut self,
+        now: Timestamp,
+        marker: &TransactionMarker,
+        version: TransactionFlow,
+    ) -> Result<Appended, AppendError> {
+        self.advance_clock(now);
+        self.admit(MARKER_FRAME_LEN)?;
+        self.producers.check_marker(marker, version)?;
+        if self.is_roll_due(MARKER_FRAME_LEN) {
+            self.close_segment();
+        }
+        let base = self.appender.accepted().offset;
+        let bytes = marker.frame(base, self.epoch, self.clock, self.seed);
+        let frame = Frame::check_stored(&bytes, self.seed).expect("the frame was just built");
+        let frame = FrameSummary::from_frame(&frame);
+        self.appender.stage(bytes.len()).copy_from_slice(&bytes);
+        self.accept_staged(&frame);
+        self.producers.release_guards(marker, version);
+        self.health.clear_full();
+        Ok(Appended {
+            base_offset: frame.base,
+            next_offset: frame.next,
+            append_timestamp: frame.append_timestamp,
+            duplicate: false,
+            producer: None,
+        })
+    }
+
+    /// See [`crate::Log::append_mirrored`].
+    pub(crate) fn append_mirrored(
+        &mut self,
+        now: Timestamp,
+        batch: RecordBatch<'_>,
+        appended_at: Timestamp,
+    ) -> Result<Appended, AppendError> {
+        let (header, end) = (batch.header(), self.appender.accepted().offset);
+        assert_eq!(header.base_offset, end, "a log has no gaps");
+        self.advance_clock(now);
+        let len = frame_len_for(header.len).unwrap_or(usize::MAX);
+        self.admit(len)?;
+        if let Some(stamp) = batch.producer()
+            && !self.producers.contains(stamp.id)
+        {
+            self.expire_producers();
+            self.producer_share.admit(stamp.id)?;
+        }
+        if self.is_roll_due(len) {
+            self.close_segment();
+        }
+        let buffer = self.appender.stage(len);
+        let frame = Frame::mirror(buffer, batch, self.epoch, appended_at, self.seed);
+        let frame = FrameSummary::from_frame(&frame);
+        self.commit_staged_copy(&frame);
+        self.health.clear_full();
+        Ok(Appended {
+            base_offset: frame.base,
+            next_offset: frame.next,
+            append_timestamp: appended_at,
+            duplicate: false,
+            producer: None,
+        })
     }
 }
 
