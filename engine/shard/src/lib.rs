@@ -1,6 +1,7 @@
 //! The core of a shard: its partitions and replicas, links to peers, the mesh, budgets and metrics.
 //!
-//! **Invariant:** this crate knows no protocol and no coordinator. They register as services.
+//! **Invariant:** this crate knows no protocol server, coordinator or object store. They register as
+//! services.
 
 #![allow(missing_docs, reason = "only the broker uses this crate")]
 
@@ -21,8 +22,7 @@ pub mod refusal;
 pub mod refused_sequences;
 pub mod shard;
 pub mod stall;
-mod tasks;
-pub mod tls_client;
+pub mod tasks;
 pub mod trace;
 
 /// See `millrace_log`.

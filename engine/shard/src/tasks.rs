@@ -6,17 +6,17 @@ use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, spawn};
 
 /// Spawns a detached task for work that clients are waiting for.
-pub(crate) fn foreground(task: impl Future<Output = ()> + 'static) {
+pub fn foreground(task: impl Future<Output = ()> + 'static) {
     spawn(Class::Foreground, named(Work::Foreground, task)).detach();
 }
 
 /// Spawns a detached background task.
-pub(crate) fn background(task: impl Future<Output = ()> + 'static) {
+pub fn background(task: impl Future<Output = ()> + 'static) {
     spawn(Class::Background, named(Work::Background, task)).detach();
 }
 
 /// Spawns a detached task in the class for cold reads.
-pub(crate) fn catch_up_detached(task: impl Future<Output = ()> + 'static) {
+pub fn catch_up_detached(task: impl Future<Output = ()> + 'static) {
     spawn(Class::CatchUp, named(Work::CatchUp, task)).detach();
 }
 

@@ -270,7 +270,7 @@ fn compose(
         epoch: inputs.epoch,
         published: initial_metadata.published,
         controller: initial_metadata.controller,
-        stores: inputs.stores.for_shard(bucket),
+        storage_services: millrace_services::for_shard(inputs.stores.for_shard(bucket)),
         services: Services::new(vec![
             Box::new(kafka),
             Box::new(RequestRecorder::default()),

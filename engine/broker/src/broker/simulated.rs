@@ -18,6 +18,7 @@ use millrace_replication::cluster::Partition;
 use millrace_replication::quorum::QuorumSettings;
 use millrace_runtime::simulated::network::address;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
+use millrace_services::ShardServices;
 use millrace_shard::partition::problems::ProblemKind;
 use millrace_shard::partition::replicas;
 use millrace_shard::shard::Shard;

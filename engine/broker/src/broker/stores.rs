@@ -8,7 +8,7 @@ use millrace_bucket::{Bytes, Credentials, Encryption, Store, StoreOptions, Store
 use millrace_config::config::{Config, StoreConfig, StoreCredentials, StoreEncryption};
 use millrace_model::ShardCount;
 use millrace_runtime::across;
-use millrace_shard::shard::tiering::stores::{StoreQuotas, Stores};
+use millrace_services::tiering::stores::{StoreQuotas, Stores};
 use millrace_tier::{Bucket, Condition, Listing, Object, Pending, Priority, Version};
 
 use super::StartError;

@@ -20,6 +20,7 @@ use millrace_config::config::{Config, MemorySize};
 use millrace_config::placement::ShardPlacement;
 use millrace_net::TimeSlice;
 use millrace_runtime::affinity;
+use millrace_services::ShardServices;
 use millrace_shard::metrics::{Counter, Gauge, thread_time};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::mesh::Message;

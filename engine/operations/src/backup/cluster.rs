@@ -15,10 +15,11 @@ use millrace_replication::cluster::{
     Command, DeletedTopic, DeletionStage, RemoteChange, TIERED_STORAGE,
 };
 use millrace_replication::{Override, Rejection};
+use millrace_services::ShardServices;
+use millrace_services::tiering::descriptor::TopicState;
+use millrace_services::tiering::document::{self, StoreError};
+use millrace_services::tiering::ownership::StoreRecord;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::tiering::descriptor::TopicState;
-use millrace_shard::shard::tiering::document::{self, StoreError};
-use millrace_shard::shard::tiering::ownership::StoreRecord;
 use millrace_tier::{Bucket, Owner, keys};
 
 use super::descriptors::{self, Descriptors};

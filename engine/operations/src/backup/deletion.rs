@@ -12,9 +12,10 @@ use millrace_model::{ErrorCode, Timestamp, TopicId};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{DeletedTopic, DeletionStage, RemoteChange};
 use millrace_runtime::sleep;
+use millrace_services::ShardServices;
+use millrace_services::tiering::document::StoreError;
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::tiering::document::StoreError;
 use millrace_tier::{Bucket, Owner, Priority, keys, load_head, purge, tombstone};
 
 use super::{Backups, MAX_RETRY_BACKOFF, Task, heads, is_responsible, report, try_all};

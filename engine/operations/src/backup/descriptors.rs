@@ -7,9 +7,10 @@ use std::time::Duration;
 use millrace_console::restore::{StoredTopic, StoredTopics};
 use millrace_model::TopicId;
 use millrace_replication::Rejection;
+use millrace_services::ShardServices;
+use millrace_services::tiering::descriptor::{Descriptor, TopicState};
+use millrace_services::tiering::document::{self, StoreError};
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::tiering::descriptor::{Descriptor, TopicState};
-use millrace_shard::shard::tiering::document::{self, StoreError};
 use millrace_tier::{Bucket, keys};
 
 use super::deletion::purge_time;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use millrace_model::{LogId, PartitionId, TopicId};
+use millrace_services::tiering::document::StoreError;
 use millrace_shard::clock;
-use millrace_shard::shard::tiering::document::StoreError;
 use millrace_tier::{
     Bucket, ChangeAuthor, Head, KnownState, Owner, Priority, ReadCache, TierError, keys, load_head,
     preview_head, rebuild_head, take_over_once,

@@ -10,13 +10,14 @@ use millrace_replication::cluster::{
     Acl, Cluster, Command, ConfigChange, CredentialChange, NamedKind, QuotaChange,
 };
 use millrace_replication::quorum::Index;
+use millrace_services::ShardServices;
+use millrace_services::tiering::descriptor::{
+    Descriptor, Revision, SettingValues, TopicRecord, TopicState, retention_defaults,
+};
+use millrace_services::tiering::document::{self, Document, StoreError};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
-use millrace_shard::shard::tiering::descriptor::{
-    Descriptor, Revision, SettingValues, TopicRecord, TopicState, retention_defaults,
-};
-use millrace_shard::shard::tiering::document::{self, Document, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -33,6 +33,7 @@ use millrace_model::{ErrorCode, ShardId};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::{elapsed, now, sleep};
+use millrace_services::ShardServices;
 use millrace_shard::join;
 use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;

@@ -7,9 +7,10 @@ use std::time::Duration;
 use millrace_model::{ErrorCode, LogId, PartitionId};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
+use millrace_services::ShardServices;
+use millrace_services::tiering::document::{self, Document, StoreError};
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::tiering::document::{self, Document, StoreError};
 use millrace_tier::Bucket;
 use serde::{Deserialize, Serialize};
 

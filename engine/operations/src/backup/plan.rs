@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_controller::random_topic_id;
 use millrace_model::{ErrorCode, TIERING_ACTIVATED, TopicId, sort};
 use millrace_replication::Rejection;
+use millrace_services::ShardServices;
+use millrace_services::tiering::descriptor::{Revision, TopicRecord, TopicState};
+use millrace_services::tiering::document::{Document, StoreError};
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::tiering::descriptor::{Revision, TopicRecord, TopicState};
-use millrace_shard::shard::tiering::document::{Document, StoreError};
 use millrace_tier::{Owner, keys};
 use serde::{Deserialize, Serialize};
 

@@ -12,6 +12,7 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
+use millrace_services::ShardServices;
 use millrace_shard::clock;
 use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;

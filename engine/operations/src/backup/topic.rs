@@ -10,10 +10,11 @@ use millrace_replication::cluster::{
     RemoteChange, TIERED_STORAGE,
 };
 use millrace_runtime::{elapsed, now, sleep};
-use millrace_shard::shard::Shard;
-use millrace_shard::shard::tiering::descriptor::{
+use millrace_services::ShardServices;
+use millrace_services::tiering::descriptor::{
     SettingValues, TopicRecord, TopicState, retention_defaults,
 };
+use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
 use super::descriptors::{self, Descriptors, parse_id};

@@ -14,6 +14,7 @@ use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp}
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
+use millrace_services::group_settings;
 use millrace_shard::shard::Shard;
 use millrace_wire::{DeadLetter, DeadLetterPage};
 use serde::{Deserialize, Serialize};
@@ -116,7 +117,8 @@ impl ClusterQueries {
         group: &str,
     ) -> Result<String, Rejection> {
         caller.authorize(Operation::Describe, Resource::group(group))?;
-        let Some(topic) = self.shard.share_settings(group).dead_letter_topic else {
+        let Some(topic) = group_settings::share_settings(&self.shard, group).dead_letter_topic
+        else {
             let message =
                 "the group has no dead-letter topic; set errors.deadletterqueue.topic.name";
             return Err(Rejection::new(ErrorCode::InvalidConfig, message));

@@ -29,6 +29,7 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::blocking;
 use millrace_security::rules::Resource;
+use millrace_services::group_settings;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
 use millrace_shard::{clock, join};
@@ -379,7 +380,7 @@ impl RedriveRun {
         let settings = records::admit_producer(&shard, &as_broker(&shard), log)?.settings;
         // A search for newer values would race with the topic's producers.
         if settings.cleanup_policy.compacts()
-            && !shard.share_settings(&self.redrive.group).redrive_overwrites
+            && !group_settings::share_settings(&shard, &self.redrive.group).redrive_overwrites
         {
             return Ok(Err(
                 "it could replace a newer value in its compacted topic, which requires the group setting errors.deadletterqueue.redrive.overwrite.enable=true",

@@ -8,7 +8,9 @@ use millrace_model::{BatchError, Decompressor, Frame, LeaderEpoch, Offset, Recor
 use millrace_net::TimeSlice;
 use millrace_replication::Rejection;
 use millrace_runtime::blocking;
-use millrace_shard::partition::{Access, Partition};
+use millrace_services::TieredPartition;
+use millrace_services::remote::Access;
+use millrace_shard::partition::Partition;
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{FrameRun, ReadError};
 

@@ -13,7 +13,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use millrace_config::config::{TokenSettings, TokenSource};
 use millrace_net::tls::Password;
 use millrace_runtime::{elapsed, now};
-use millrace_shard::tls_client::{HttpClient, redacted};
+use millrace_services::tls_client::{HttpClient, redacted};
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(5);

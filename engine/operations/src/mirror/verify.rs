@@ -11,7 +11,9 @@ use millrace_mirror::{FetchPosition, FetchSession, compare, split};
 use millrace_model::{BatchHeader, LogId, Offset, TopicId};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
-use millrace_shard::partition::{Access, Partition};
+use millrace_services::TieredPartition;
+use millrace_services::remote::Access;
+use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
 use super::client::{EARLIEST, LATEST, SourceClient, offsets_of, offsets_request};

@@ -6,7 +6,8 @@ use millrace_latency::balance::{
     BalanceDocument, BrokerEntry, DirectoryMoveEntry, MoveEntry, PlanDocument,
 };
 use millrace_replication::cluster::balancer::{Move, Plan};
-use millrace_shard::shard::{DirectoryPlan, Shard};
+use millrace_services::directories::{self, DirectoryPlan};
+use millrace_shard::shard::Shard;
 
 use super::{Page, PageError, TopicFilter, json};
 
@@ -25,7 +26,7 @@ pub(super) async fn respond(
     if let Some(plan) = plan {
         document.plan = Some(describe(shard, &plan, may_describe).await);
     }
-    if let DirectoryPlan::Next(next) = shard.directories().plan().await {
+    if let DirectoryPlan::Next(next) = directories::plan(shard).await {
         let topic = shard.metadata().name(next.log.topic).to_string();
         document.directory_move = may_describe(&topic).then(|| DirectoryMoveEntry {
             broker: shard.broker().0,

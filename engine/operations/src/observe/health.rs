@@ -17,10 +17,11 @@ use millrace_net::TimeSlice;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
+use millrace_services::recovery;
 use millrace_shard::clock;
 use millrace_shard::metrics::Counter;
+use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{BlockedClients, UnavailablePartition};
-use millrace_shard::shard::{Shard, recovery};
 use serde::{Deserialize, Serialize};
 
 use super::{Page, PageError, Query, TopicFilter, json, limits, text};

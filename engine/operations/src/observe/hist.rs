@@ -11,6 +11,7 @@ use millrace_latency::{
 };
 use millrace_model::TopicId;
 use millrace_net::TimeSlice;
+use millrace_services::ShardServices;
 use millrace_shard::join;
 use millrace_shard::metrics::{
     Counter, Gauge, MAX_WATCHED_TOPICS, MINUTE, Stage, TooManyWatched, WATCH_TIME, process_time,

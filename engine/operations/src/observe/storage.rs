@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use millrace_latency::storage::PlacementEntry;
 use millrace_model::LogId;
+use millrace_services::moves;
 use millrace_shard::partition::Directory;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
@@ -41,7 +42,7 @@ pub(super) async fn respond(
 
 fn placement(owner: &Shard, log: LogId) -> PlacementEntry {
     let path = |it: &Rc<Directory>| it.state().path().display().to_string();
-    let status = owner.move_status(log);
+    let status = moves::status(owner, log);
     let running = status.as_ref().filter(|it| it.failure.is_none());
     PlacementEntry {
         partition: log.partition.0,

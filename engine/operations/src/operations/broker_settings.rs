@@ -7,8 +7,8 @@ use millrace_macros::boxed;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
+use millrace_services::tls_client::redacted;
 use millrace_shard::shard::Shard;
-use millrace_shard::tls_client::redacted;
 use serde::{Deserialize, Serialize};
 
 use super::Caller;

@@ -11,9 +11,9 @@ use millrace_model::{ErrorCode, LogId};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{NamedOwner, Operation};
 use millrace_security::rules::Resource;
+use millrace_services::moves::{self, MoveStatus};
 use millrace_shard::partition::{Directory, partition_name};
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::moves::MoveStatus;
 
 use super::owners::call_owners;
 use super::{Caller, pins};
@@ -47,7 +47,7 @@ pub async fn measure(
         let bytes = owner.disk_bytes(log).await.ok();
         let remote_bytes = owner.remote_bytes(log).await;
         let directory = owner.directories().of(log).map(|it| it.index());
-        let moving = owner.move_status(log);
+        let moving = moves::status(&owner, log);
         let moving = moving.filter(|it| it.failure.is_none() && Some(it.target) != directory);
         Ok(ReplicaUse {
             log,
@@ -102,7 +102,7 @@ pub async fn move_replica(
         return Err(Rejection::new(ErrorCode::ReplicaNotAvailable, message));
     }
     pins::keep_assignment(shard, log.topic).await;
-    let start = async move |owner: Rc<Shard>| owner.start_move(log, index);
+    let start = async move |owner: Rc<Shard>| moves::start(&owner, log, index);
     shard.on(shard.owner(log), start).await?;
     caller.audit_change(
         "replica move requested",

@@ -7,6 +7,7 @@ use millrace_macros::boxed;
 use millrace_model::{LogId, Offset, ShardId, TopicId};
 use millrace_replication::Rejection;
 use millrace_runtime::collections::HashMap;
+use millrace_services::TieredPartition;
 use millrace_shard::partition::{Partition, ProducedTotals};
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use futures_lite::FutureExt as _;
 use millrace_model::{LogId, ShardId};
 use millrace_replication::Rejection;
+use millrace_services::ShardServices;
 use millrace_shard::join::{self, JoinAll};
 use millrace_shard::shard::Shard;
 

@@ -18,7 +18,9 @@ use millrace_groups::{
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
 use millrace_replication::Rejection;
-use millrace_shard::partition::{Partition, time_of};
+use millrace_services::TieredPartition;
+use millrace_services::remote::time_of;
+use millrace_shard::partition::Partition;
 use millrace_shard::shard::pace::offload;
 use millrace_shard::shard::{Shard, partition_count};
 use serde::{Deserialize, Serialize};

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use millrace_model::ErrorCode;
 use millrace_replication::Rejection;
+use millrace_services::group_settings;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
 
@@ -22,7 +23,7 @@ impl ShareSessionPermit {
     /// # Errors
     /// `SHARE_SESSION_LIMIT_REACHED` if the broker has `group.share.max.share.sessions` sessions.
     pub fn acquire(shard: &Shard, group: &str) -> Result<Self, Rejection> {
-        let limit = shard.share_settings(group).max_share_sessions;
+        let limit = group_settings::share_settings(shard, group).max_share_sessions;
         let count = &shard.service::<ShareSessionCount>().0;
         match count.try_update(Relaxed, Relaxed, |open| (open < limit).then(|| open + 1)) {
             Ok(_) => Ok(Self(Arc::clone(count))),

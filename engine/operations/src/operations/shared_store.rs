@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use millrace_model::ErrorCode;
 use millrace_replication::Rejection;
+use millrace_services::ShardServices;
+use millrace_services::tiering::document::StoreError;
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::ServiceFuture;
-use millrace_shard::shard::tiering::document::StoreError;
 use millrace_wire::InterBrokerApi;
 use serde::{Deserialize, Serialize};
 

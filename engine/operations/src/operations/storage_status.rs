@@ -13,8 +13,12 @@ use millrace_macros::boxed;
 use millrace_model::{ShardId, sort};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::DiskFault;
+use millrace_services::ShardServices;
+use millrace_services::TieredPartition;
+use millrace_services::moves;
+use millrace_services::tiering::status::{BacklogCause, TierStatus};
 use millrace_shard::clock;
-use millrace_shard::partition::{BacklogCause, Directory, Partition, TierStatus};
+use millrace_shard::partition::{Directory, Partition};
 use millrace_shard::shard::Shard;
 use millrace_storage::disk::files::Shortages;
 
@@ -142,7 +146,11 @@ fn stores(shard: &Shard) -> Vec<StoreEntry> {
 }
 
 fn add_uploads(part: &mut StorageDocument, shard: &Shard, partition: &Partition) {
-    let Some(status) = partition.tier().status().filter(|_| partition.is_leader()) else {
+    let Some(status) = partition
+        .upload()
+        .status()
+        .filter(|_| partition.is_leader())
+    else {
         return;
     };
     let totals = &mut part.tiering;
@@ -187,7 +195,7 @@ fn backlog(shard: &Shard, partition: &Partition, status: &TierStatus) -> Option<
 
 async fn add_moves(part: &mut StorageDocument, shard: &Shard) {
     let mut pace = shard.pace();
-    for (log, status) in shard.move_statuses() {
+    for (log, status) in moves::statuses(shard) {
         let target = shard.directories().at(status.target).state();
         part.moving += u64::from(status.failure.is_none());
         part.moves.push(MoveEntry {

@@ -8,7 +8,8 @@ use millrace_model::batch::{BatchError, Header, RecordBatch};
 use millrace_model::{Decompressor, FRAME_HEADER_LEN, FrameHeader, LogId, Offset};
 use millrace_replication::Rejection;
 use millrace_runtime::blocking;
-use millrace_shard::partition::Access;
+use millrace_services::TieredPartition;
+use millrace_services::remote::Access;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -9,7 +9,8 @@ use millrace_model::{
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterRequest, TIERED_STORAGE};
 use millrace_runtime::sleep;
-use millrace_shard::shard::tiering::document::StoreError;
+use millrace_services::ShardServices;
+use millrace_services::tiering::document::StoreError;
 use millrace_shard::shard::{Shard, topic_settings_of};
 
 use super::{Intent, change, shared_store};

@@ -8,6 +8,7 @@ use millrace_macros::boxed;
 use millrace_model::{LogId, Offset, Timestamp};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
+use millrace_services::TieredPartition;
 use millrace_shard::join;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;

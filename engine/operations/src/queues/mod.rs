@@ -41,6 +41,7 @@ use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, ProducerEpoch, Ti
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::sleep;
+use millrace_services::group_settings;
 use millrace_shard::clock;
 use millrace_shard::metrics::Gauge;
 use millrace_shard::notice::{Notify, Signal};
@@ -61,6 +62,7 @@ use queue::Queue;
 pub use requests::{StateChange, Statistics, change_state, statistics};
 pub(crate) use requests::{apply_acknowledgements, largest_lags};
 use session::Consumers;
+
 pub use session::ShareSession;
 
 /// The first and the longest pause before a failed load or write is repeated.
@@ -117,7 +119,7 @@ pub fn start(shard: &Rc<Shard>) {
 
 /// Returns the duration of a group's acquisition locks.
 pub fn lock_ms(shard: &Shard, group: &str) -> u32 {
-    shard.share_settings(group).record_lock_duration_ms
+    group_settings::share_settings(shard, group).record_lock_duration_ms
 }
 
 impl Service for Queues {

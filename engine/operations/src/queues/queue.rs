@@ -16,6 +16,8 @@ use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset, Sequence, Timestamp}
 use millrace_queues::{Activity, Context, MAX_RANGES, Settings, SharePartition, StateEpoch};
 use millrace_replication::Rejection;
 use millrace_runtime::Sleep;
+use millrace_services::TieredPartition;
+use millrace_services::group_settings;
 use millrace_shard::clock;
 use millrace_shard::metrics::{Counter, Event, SourceRef};
 use millrace_shard::notice::{Notify, Signal};
@@ -374,7 +376,10 @@ impl Queue {
 impl Group {
     pub(super) fn settings(&self, shard: &Shard) -> Rc<ShareSettings> {
         let mut cached = self.settings.borrow_mut();
-        Rc::clone(cached.get_or_insert_with(|| Rc::new(shard.share_settings(&self.name))))
+        Rc::clone(
+            cached
+                .get_or_insert_with(|| Rc::new(group_settings::share_settings(shard, &self.name))),
+        )
     }
 
     pub(super) fn delivery_settings(&self, shard: &Shard) -> Settings {

@@ -5,6 +5,8 @@ use std::rc::Rc;
 use millrace_groups::share::StartOffset;
 use millrace_model::{ErrorCode, FrameHeader, Offset, Timestamp};
 use millrace_replication::Rejection;
+use millrace_services::TieredPartition;
+use millrace_services::group_settings;
 use millrace_shard::partition::{Partition, high_watermark_unknown};
 use millrace_shard::shard::Shard;
 
@@ -20,10 +22,12 @@ pub(super) async fn resolve(
     let log = partition.log();
     let end = || -> Result<Offset, Rejection> {
         let end = partition.visible_end().ok_or_else(high_watermark_unknown)?;
-        Ok(match shard.share_settings(group).read_committed {
-            true => log.last_stable_offset(end),
-            false => end,
-        })
+        Ok(
+            match group_settings::share_settings(shard, group).read_committed {
+                true => log.last_stable_offset(end),
+                false => end,
+            },
+        )
     };
     let start = match position {
         StartOffset::Earliest => Offset::ZERO,

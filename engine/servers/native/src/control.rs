@@ -20,9 +20,9 @@ use millrace_operations::queues::{append_dead_letters, append_letters};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
+use millrace_services::recovery;
 use millrace_shard::metrics::{Counter, Exposition};
 use millrace_shard::shard::pace::offload;
-use millrace_shard::shard::recovery;
 use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 use millrace_wire::{
     AccessTold, BrokerInfo, GroupResponse, LogRequest, OffsetSpec, PartitionLeader,

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use millrace_model::{ErrorCode, ProducerEpoch, Timestamp};
 use millrace_operations::operations::{Caller, transactions};
 use millrace_replication::Rejection;
+use millrace_services::ShardServices;
 use millrace_shard::join::JoinAll;
 use millrace_shard::shard::Shard;
 use millrace_transactions::ListedTransaction;

@@ -8,10 +8,10 @@ use millrace_config::data_dir::DirectoryIndex;
 use millrace_macros::boxed;
 use millrace_model::LogId;
 use millrace_replication::cluster::balancer::DirectoryMove;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::pace::offload;
 
-use super::Directories;
-use crate::shard::Shard;
-use crate::shard::pace::offload;
+use crate::moves;
 
 /// The pause between checks while replicas move, in which the probes measure the space again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             }
         };
         while millrace_runtime::elapsed(start) < pause() {
-            shard.directories.ticked.notified().await;
+            shard.directories().ticked().notified().await;
         }
         is_active = shard.config().auto_replica_rebalance && step(&shard).await;
     }
@@ -46,13 +46,13 @@ pub(super) async fn run(shard: Rc<Shard>) {
 
 /// Returns whether a move is in progress afterwards.
 async fn step(shard: &Rc<Shard>) -> bool {
-    match shard.directories().plan().await {
+    match plan(shard).await {
         DirectoryPlan::Balanced => false,
         DirectoryPlan::Moving => true,
         DirectoryPlan::Next(DirectoryMove { log, target, .. }) => {
             let start = async move |owner: Rc<Shard>| {
-                if owner.move_status(log).is_none() && owner.metadata.has_replica(log) {
-                    owner.start_move(log, DirectoryIndex(target));
+                if moves::status(&owner, log).is_none() && owner.metadata().has_replica(log) {
+                    moves::start(&owner, log, DirectoryIndex(target));
                 }
             };
             shard.on(shard.owner(log), start).await.is_ok()
@@ -60,39 +60,38 @@ async fn step(shard: &Rc<Shard>) -> bool {
     }
 }
 
-impl Directories<'_> {
-    /// Plans the next move. It skips pinned topics, reassignments and replicas whose move has failed.
-    #[boxed]
-    pub async fn plan(&self) -> DirectoryPlan {
-        let cluster = self.shard.metadata.cluster().clone();
-        if self.shard.directory_loads().len() < 2 || cluster.throttled_topics().next().is_some() {
-            return DirectoryPlan::Balanced;
-        }
-        let shard = self.shard.to_rc();
-        let statuses = shard.on_all(async |it: Rc<Shard>| it.move_statuses()).await;
-        let mut failed = BTreeSet::new();
-        for (log, status) in statuses.into_iter().flatten().flatten() {
-            if status.failure.is_none() {
-                return DirectoryPlan::Moving;
-            }
-            failed.insert(log);
-        }
-        let Ok(report) = shard.load_report().await else {
-            return DirectoryPlan::Balanced;
-        };
-        let broker = self.shard.broker();
-        let next = offload(report.replicas.len(), move || {
-            let pins: BTreeSet<_> = cluster.pins().collect();
-            let is_complete = |log| {
-                cluster
-                    .partition(log)
-                    .is_some_and(|it| !it.is_reassigning() && it.in_sync.contains(&broker))
-            };
-            report.directory_move(|log: LogId| {
-                is_complete(log) && !pins.contains(&log.topic) && !failed.contains(&log)
-            })
-        });
-        next.await
-            .map_or(DirectoryPlan::Balanced, DirectoryPlan::Next)
+/// Plans the next move. It skips pinned topics, reassignments and replicas whose move has failed.
+#[boxed]
+pub async fn plan(shard: &Rc<Shard>) -> DirectoryPlan {
+    let cluster = shard.metadata().cluster().clone();
+    if shard.directory_loads().len() < 2 || cluster.throttled_topics().next().is_some() {
+        return DirectoryPlan::Balanced;
     }
+    let statuses = shard
+        .on_all(async |it: Rc<Shard>| moves::statuses(&it))
+        .await;
+    let mut failed = BTreeSet::new();
+    for (log, status) in statuses.into_iter().flatten().flatten() {
+        if status.failure.is_none() {
+            return DirectoryPlan::Moving;
+        }
+        failed.insert(log);
+    }
+    let Ok(report) = Rc::clone(shard).load_report().await else {
+        return DirectoryPlan::Balanced;
+    };
+    let broker = shard.broker();
+    let next = offload(report.replicas.len(), move || {
+        let pins: BTreeSet<_> = cluster.pins().collect();
+        let is_complete = |log| {
+            cluster
+                .partition(log)
+                .is_some_and(|it| !it.is_reassigning() && it.in_sync.contains(&broker))
+        };
+        report.directory_move(|log: LogId| {
+            is_complete(log) && !pins.contains(&log.topic) && !failed.contains(&log)
+        })
+    });
+    next.await
+        .map_or(DirectoryPlan::Balanced, DirectoryPlan::Next)
 }

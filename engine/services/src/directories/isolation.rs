@@ -6,10 +6,10 @@ use std::time::Duration;
 use millrace_model::ErrorCode;
 use millrace_replication::cluster::DiskFault;
 use millrace_runtime::sleep;
+use millrace_shard::partition::{Admission, Directory, Partition};
+use millrace_shard::shard::Shard;
 
 use super::TICK;
-use crate::partition::{Admission, Directory, Partition};
-use crate::shard::Shard;
 
 /// A disk that makes no progress for this long is stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ pub(super) async fn watch(shard: Rc<Shard>) {
         for directory in &online {
             limit_admission(&shard, directory);
         }
-        shard.directories.ticked.notify();
+        shard.directories().ticked().notify();
         sleep(TICK).await;
     }
 }
@@ -44,23 +44,20 @@ fn measure(shard: &Shard, directory: &Directory) {
         ));
     }
     let is_hung = directory.state().fault() == Some(DiskFault::Hung);
-    directory
-        .is_stalled
-        .set(is_hung || delay.stalled >= STALL_THRESHOLD);
+    directory.set_stalled(is_hung || delay.stalled >= STALL_THRESHOLD);
     if is_hung {
-        shard.partitions.wake_waiters();
+        shard.partitions().wake_waiters();
     }
 }
 
 fn limit_admission(shard: &Rc<Shard>, directory: &Directory) {
     let has_unwritten = |it: &Rc<Partition>| it.log().has_volatile() && !it.log().is_latched();
-    if directory.admission.get() == Admission::Closed
+    if directory.admission() == Admission::Closed
         && partitions_in(shard, directory).iter().any(has_unwritten)
     {
         return;
     }
-    let is_behind =
-        |it: &Directory| it.is_stalled.get() || it.state().fault() == Some(DiskFault::Slow);
+    let is_behind = |it: &Directory| it.is_stalled() || it.state().fault() == Some(DiskFault::Slow);
     // If no directory could use the memory, backpressure is better than errors.
     let has_better = || {
         shard
@@ -69,13 +66,13 @@ fn limit_admission(shard: &Rc<Shard>, directory: &Directory) {
             .any(|it| it.state().holds_logs() && !is_behind(it))
     };
     if !is_behind(directory) || !has_better() {
-        return directory.admission.set(Admission::Open);
+        return directory.set_admission(Admission::Open);
     }
     let lacks_memory = shard.budget().waiters() > 0 || shard.replicas().awaits_memory();
-    if !(directory.is_stalled.get() && lacks_memory) {
-        return directory.admission.set(Admission::Limited);
+    if !(directory.is_stalled() && lacks_memory) {
+        return directory.set_admission(Admission::Limited);
     }
-    directory.admission.set(Admission::Closed);
+    directory.set_admission(Admission::Closed);
     for partition in partitions_in(shard, directory) {
         partition.release_unwritten();
     }
@@ -90,9 +87,12 @@ fn close(shard: &Rc<Shard>, directory: &Rc<Directory>) {
     let logs = partitions_in(shard, directory)
         .into_iter()
         .map(|it| it.id());
-    for partition in shard.partitions.remove(logs, ErrorCode::KafkaStorageError) {
+    for partition in shard
+        .partitions()
+        .remove(logs, ErrorCode::KafkaStorageError)
+    {
         partition.release_unwritten();
-        shard.partitions.finish_removal(partition.id());
+        shard.partitions().finish_removal(partition.id());
     }
     shard.spawn(require_handover(Rc::clone(shard), Rc::clone(directory)));
 }
@@ -103,7 +103,7 @@ async fn require_handover(shard: Rc<Shard>, directory: Rc<Directory>) {
     shard.joined().wait().await;
     // Counts ticks, so that a pause of the process does not use up the time.
     for _ in 0..=shard.config().log_dir_failure_timeout.0.as_millis() / TICK.as_millis() {
-        shard.directories.ticked.notified().await;
+        shard.directories().ticked().notified().await;
     }
     let is_stuck = |log| {
         shard
@@ -111,7 +111,7 @@ async fn require_handover(shard: Rc<Shard>, directory: Rc<Directory>) {
             .of(log)
             .is_some_and(|it| it.index() == directory.index())
             && shard
-                .metadata
+                .metadata()
                 .partition(log)
                 .is_ok_and(|it| it.leader == Some(shard.broker()) && it.in_sync.len() > 1)
     };
@@ -130,7 +130,7 @@ async fn require_handover(shard: Rc<Shard>, directory: Rc<Directory>) {
 }
 
 fn partitions_in(shard: &Shard, directory: &Directory) -> Vec<Rc<Partition>> {
-    let mut partitions = shard.partitions.all_open();
+    let mut partitions = shard.open_partitions();
     partitions.retain(|it| it.directory().index() == directory.index());
     partitions
 }

@@ -4,19 +4,16 @@
 //! directory is hung or slow only in comparison with the broker's other directories.
 
 use std::cell::RefCell;
-use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_replication::cluster::{DiskFault, DiskHealth, DiskReport};
-use millrace_runtime::{blocking, sleep};
-use millrace_storage::disk::{DiskError, IoKind, IoQueue};
-
-use crate::partition::Directory;
-use crate::shard::Shard;
-use crate::shard::condition::{self, PROBE_INTERVAL, WRITES_WHILE_SLOW};
+use millrace_runtime::sleep;
+use millrace_shard::partition::Directory;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::condition::{self, PROBE_INTERVAL, WRITES_WHILE_SLOW};
+use millrace_storage::disk::DiskError;
 
 /// The content of this file is never read.
 const PROBE_FILE: &str = "directory-probe";
@@ -32,28 +29,13 @@ pub(super) async fn run(shard: Rc<Shard>, directory: Rc<Directory>) {
     directory.state().set_health(None, Duration::ZERO);
 }
 
-/// Checks the directory's ID, and takes the directory offline if it is gone.
-pub(super) async fn verify(directory: &Directory) -> Result<(), DiskError> {
-    let (state, queue) = (Arc::clone(directory.state()), Some(directory.queue()));
-    // The operation is timed as a transfer, and limited as blocking work.
-    let verifying = pin!(blocking(move || state.verify()));
-    let timed = pin!(async { IoQueue::run(queue, IoKind::Transfer, verifying).await });
-    let verified = IoQueue::run(queue, IoKind::Blocking, timed).await;
-    let verified = verified.map_err(|source| DiskError {
-        operation: "read the ID of",
-        path: directory.state().path().to_owned(),
-        source,
-    });
-    verified.inspect_err(|error| fail_unless_full(directory, error))
-}
-
 async fn probe(directory: &Directory, health: &RefCell<DiskHealth>) {
     // These are separate loops, because the check can queue behind the removal of large logs.
     let checking = async {
         while directory.is_online() {
             sleep(PROBE_INTERVAL).await;
             // A failure is recorded in the directory.
-            let _ = verify(directory).await;
+            let _ = directory.verify().await;
         }
     };
     or(checking, write_blocks(directory, health)).await;
@@ -76,7 +58,7 @@ async fn write_blocks(directory: &Directory, health: &RefCell<DiskHealth>) {
             max_latency = max_latency.max(millrace_runtime::elapsed(started_at));
             let error = written
                 .err()
-                .inspect(|error| fail_unless_full(directory, error));
+                .inspect(|error| directory.fail_unless_full(error));
             _full = error
                 .filter(DiskError::is_full)
                 .map(|_| state.full_files().add());
@@ -88,16 +70,10 @@ async fn write_blocks(directory: &Directory, health: &RefCell<DiskHealth>) {
     }
 }
 
-fn fail_unless_full(directory: &Directory, error: &DiskError) {
-    if !error.is_full() {
-        directory.state().fail(error.to_string());
-    }
-}
-
 async fn evaluate(shard: &Rc<Shard>, directory: &Directory, health: &RefCell<DiskHealth>) {
     let state = directory.state();
     loop {
-        shard.directories.ticked.notified().await;
+        shard.directories().ticked().notified().await;
         let others = shard
             .directories()
             .online()

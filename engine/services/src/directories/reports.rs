@@ -13,9 +13,9 @@ use millrace_config::data_dir::{DirectoryIndex, DirectoryState, Retirement};
 use millrace_model::LogId;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{Command, ReplicaFault, ReplicaReport, TIERED_STORAGE};
+use millrace_shard::shard::Shard;
 
-use super::{TICK, withdrawals};
-use crate::shard::Shard;
+use super::{DirectoryTasks, TICK, withdrawals};
 
 /// Maximum number of partitions in one command, about 20 KiB of the metadata log.
 const PARTITIONS_PER_COMMAND: usize = 1000;
@@ -43,13 +43,13 @@ pub(super) async fn run(shard: Rc<Shard>) {
         let has_faults = faults.iter().any(Option::is_some)
             || !withdrawing.is_empty()
             || !unable_to_lead.is_empty()
-            || shard.metadata.cluster().has_replica_faults();
+            || shard.metadata().cluster().has_replica_faults();
         let inputs = Some((
             faults,
             withdrawing.clone(),
             unable_to_lead.clone(),
-            shard.metadata.cluster().applied(),
-            shard.directories.set.changes(),
+            shard.metadata().cluster().applied(),
+            shard.directories().placement().changes(),
         ));
         if has_faults && inputs != settled {
             match round(&shard, &withdrawing, &unable_to_lead).await {
@@ -61,8 +61,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
                 }
             }
         }
-        match shard.directories.set.has_multiple() {
-            true => shard.directories.ticked.notified().await,
+        match shard.directories().placement().has_multiple() {
+            true => shard.directories().ticked().notified().await,
             false => millrace_runtime::sleep(TICK).await,
         }
     }
@@ -74,10 +74,10 @@ async fn round(
     unable_to_lead: &BTreeSet<LogId>,
 ) -> Result<(), Rejection> {
     let mut steps: BTreeMap<Step, Vec<LogId>> = BTreeMap::new();
-    let partitions = if shard.directories.set.has_multiple() {
+    let partitions = if shard.directories().placement().has_multiple() {
         shard.directories().placed_partitions().await
     } else {
-        let logs = shard.directories.withdrawn.borrow();
+        let logs = DirectoryTasks::of(shard).withdrawn.borrow();
         logs.iter().map(|log| log.parent()).collect()
     };
     let add = |log| {
@@ -110,7 +110,7 @@ fn next_step(
     is_withdrawing: bool,
 ) -> Option<Step> {
     let (cluster, directory) = (
-        shard.metadata.cluster(),
+        shard.metadata().cluster(),
         shard.directories().of(log)?.state(),
     );
     let partition = cluster
@@ -150,7 +150,7 @@ async fn propose(shard: &Shard, report: ReplicaReport, logs: &[LogId]) -> Result
             epoch: shard.broker_epoch()?,
             partitions: partitions.to_vec(),
         };
-        shard.controller.propose(command).await?;
+        shard.controller().propose(command).await?;
     }
     Ok(())
 }
@@ -161,7 +161,7 @@ async fn recreate(shard: &Rc<Shard>, logs: &[LogId]) -> Result<(), Rejection> {
         let Some(target) = target_of(shard, log).await else {
             continue;
         };
-        shard.directories.set.assign(log, target);
+        shard.directories().placement().assign(log, target);
         millrace_log::warn!(
             partition = &*shard.replicas().name_of(log),
             "recreating a replica whose data directory is gone"
@@ -183,7 +183,7 @@ async fn target_of(shard: &Shard, log: LogId) -> Option<DirectoryIndex> {
             return Some(directory.index());
         }
     }
-    let next = shard.directories.set.next_directory();
+    let next = shard.directories().placement().next_directory();
     shard
         .directories()
         .online()

@@ -10,11 +10,11 @@ use futures_lite::future::or;
 use millrace_model::{BrokerId, LogId, ShardCount};
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
+use millrace_shard::shard::Shard;
 use millrace_storage::OpenError;
 use millrace_wire::{OffsetSpec, Request, Response};
 
-use super::{Directories, reports};
-use crate::shard::Shard;
+use super::{DirectoryTasks, reports};
 
 /// Timeout for all requests to a leader in one round, which delay the reports of directory faults.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,47 +22,44 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// A replica goes offline after this many consecutive failures to open one of its logs.
 const MAX_FAILED_OPENINGS: u32 = 2;
 
-impl Directories<'_> {
-    /// Records the result of opening a log. A full disk is reported as a fault of the directory.
-    pub(in crate::shard) fn record_opening(self, log: LogId, error: Option<&OpenError>) {
-        let mut failed = self.state().open_failures.borrow_mut();
-        let count = failed.remove(&log).unwrap_or(0).saturating_add(1);
-        if error.is_some_and(|it| !matches!(it, OpenError::Disk(error) if error.is_full()))
-            && self
-                .shard
-                .metadata
-                .partition(log)
-                .is_ok_and(|it| it.replicas.len() > 1)
-        {
-            failed.insert(log, count);
-            drop(failed);
-            if count == MAX_FAILED_OPENINGS {
-                self.withdraw(log);
-            }
+/// Records the result of opening a log. A full disk is reported as a fault of the directory.
+pub(super) fn record_opening(shard: &Shard, log: LogId, error: Option<&OpenError>) {
+    let mut failed = DirectoryTasks::of(shard).open_failures.borrow_mut();
+    let count = failed.remove(&log).unwrap_or(0).saturating_add(1);
+    if error.is_some_and(|it| !matches!(it, OpenError::Disk(error) if error.is_full()))
+        && shard
+            .metadata()
+            .partition(log)
+            .is_ok_and(|it| it.replicas.len() > 1)
+    {
+        failed.insert(log, count);
+        drop(failed);
+        if count == MAX_FAILED_OPENINGS {
+            withdraw(shard, log);
         }
     }
+}
 
-    /// Starts reporting a replica whenever it is [`due`] or [`unable_to_lead`].
-    pub(in crate::shard) fn withdraw(self, log: LogId) {
-        let directories = self.state();
-        let is_running =
-            directories.set.has_multiple() || !directories.withdrawn.borrow().is_empty();
-        directories.withdrawn.borrow_mut().insert(log);
-        if !is_running {
-            self.shard.spawn(reports::run(self.shard.to_rc()));
-        }
+/// Starts reporting a replica whenever it is [`due`] or [`unable_to_lead`].
+pub(super) fn withdraw(shard: &Shard, log: LogId) {
+    let directories = DirectoryTasks::of(shard);
+    let is_running = shard.directories().placement().has_multiple()
+        || !directories.withdrawn.borrow().is_empty();
+    directories.withdrawn.borrow_mut().insert(log);
+    if !is_running {
+        shard.spawn(reports::run(shard.to_rc()));
     }
 }
 
 /// Returns the partitions with a log that cannot be opened or needs a new leader epoch. They stay
 /// eligible while they are offline.
 pub(super) fn unable_to_lead(shard: &Shard) -> BTreeSet<LogId> {
-    let failed = shard.directories.open_failures.borrow();
+    let failed = DirectoryTasks::of(shard).open_failures.borrow();
     let is_unable = |log: &&LogId| match shard.open_partition(**log) {
         Some(partition) => partition.awaits_new_epoch(),
         None => failed.get(*log) >= Some(&MAX_FAILED_OPENINGS),
     };
-    let logs = shard.directories.withdrawn.borrow();
+    let logs = DirectoryTasks::of(shard).withdrawn.borrow();
     logs.iter()
         .filter(is_unable)
         .map(|log| log.parent())
@@ -73,10 +70,10 @@ pub(super) fn unable_to_lead(shard: &Shard) -> BTreeSet<LogId> {
 /// leader's log has failed, the corrupt replica has the only usable copy.
 pub(super) async fn due(shard: &Rc<Shard>) -> BTreeSet<LogId> {
     let mut waiting: BTreeMap<BrokerId, BTreeSet<LogId>> = BTreeMap::new();
-    for &log in shard.directories.withdrawn.borrow().iter() {
+    for &log in DirectoryTasks::of(shard).withdrawn.borrow().iter() {
         if let Some(partition) = shard.open_partition(log)
             && partition.awaits_withdrawal()
-            && let Ok(Some(leader)) = shard.metadata.partition(log).map(|it| it.leader)
+            && let Ok(Some(leader)) = shard.metadata().partition(log).map(|it| it.leader)
         {
             waiting.entry(leader).or_default().insert(log.parent());
         }
@@ -109,7 +106,7 @@ async fn served_by(shard: Rc<Shard>, leader: BrokerId, logs: BTreeSet<LogId>) ->
 }
 
 async fn call_leader(shard: &Shard, leader: BrokerId, log: LogId) -> Option<Response> {
-    let shards = ShardCount::new(shard.metadata.cluster().broker(leader)?.shards)?;
+    let shards = ShardCount::new(shard.metadata().cluster().broker(leader)?.shards)?;
     let at = OffsetSpec::Earliest;
     let request = Request::ListOffset { log, at };
     let response = shard.peers()?.call(leader, log.shard(shards), &request);

@@ -13,14 +13,14 @@ use futures_lite::future::or;
 use millrace_config::data_dir::DirectoryIndex;
 use millrace_model::LogId;
 use millrace_runtime::sleep;
+use millrace_shard::budget::Permit;
+use millrace_shard::clock;
+use millrace_shard::partition::{Directory, Partition};
+use millrace_shard::shard::Shard;
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{CopiedMove, LogMove};
 
-use super::throttle;
-use crate::budget::Permit;
-use crate::clock;
-use crate::partition::{Directory, Partition};
-use crate::shard::Shard;
+use super::{Moves, throttle};
 
 /// Writes are paused once no more than this remains to be copied.
 const FINAL_COPY_BYTES: u64 = 4 << 20;
@@ -94,15 +94,14 @@ impl<'a> Attempt<'a> {
             Err(reason) => (Err(reason), Some(target)),
         };
         if self.permit.take().is_some() {
-            shard.moves.switching.set(None);
-            shard.moves.switched.notify();
+            shard.directories().end_switch();
         }
         for partition in &self.partitions {
             partition.settle();
             partition.write();
             // Maintenance resumes compaction.
             shard
-                .maintenance
+                .maintenance()
                 .record_deadline(partition.id(), clock::timestamp());
         }
         if let Some(unused) = unused {
@@ -129,7 +128,7 @@ impl<'a> Attempt<'a> {
             self.acquire_permit().await?;
             sleep(ROUND_DELAY).await;
         }
-        self.shard.moves.switching.set(Some(self.log));
+        self.shard.directories().begin_switch(self.log);
         let paused = moving.pause().await.map_err(failed)?;
         let timeout = async {
             sleep(FINAL_COPY_TIMEOUT).await;
@@ -159,9 +158,7 @@ impl<'a> Attempt<'a> {
         }
         let mut result = Ok(());
         let pace = async |bytes, progress| {
-            self.shard
-                .moves
-                .update(self.log, |it| it.progress = Some(progress));
+            Moves::of(self.shard).update(self.log, |it| it.progress = Some(progress));
             result = self
                 .unless_interrupted(throttle::admit(self.shard, bytes))
                 .await;
@@ -223,14 +220,14 @@ impl<'a> Attempt<'a> {
     async fn acquire_permit(&mut self) -> Result<(), Interruption> {
         self.permit = None;
         let permit = self
-            .unless_interrupted(self.shard.moves.copy_permit.acquire(1))
+            .unless_interrupted(Moves::of(self.shard).copy_permit.acquire(1))
             .await?;
         self.permit = Some(permit.map_err(failed)?);
         Ok(())
     }
 
     async fn open(&self, log: LogId) -> Result<Rc<Partition>, Interruption> {
-        if !self.shard.metadata.has_replica(log) {
+        if !self.shard.metadata().has_replica(log) {
             return Err(failed("the replica was removed"));
         }
         let opened = self.unless_interrupted(self.shard.replica(log)).await?;
@@ -241,7 +238,7 @@ impl<'a> Attempt<'a> {
         &self,
         work: impl Future<Output = T>,
     ) -> Result<T, Interruption> {
-        let moves = &self.shard.moves;
+        let moves = Moves::of(self.shard);
         let retargeted = async {
             while moves.target(self.log) == self.target.index() {
                 moves.retargeted.notified().await;
@@ -268,7 +265,7 @@ impl<'a> Attempt<'a> {
     fn missing_log(&self) -> Option<LogId> {
         let mut logs = self
             .shard
-            .metadata
+            .metadata()
             .companions(self.log.topic)
             .logs(self.log);
         logs.find(|log| self.partitions.iter().all(|it| it.id() != *log))

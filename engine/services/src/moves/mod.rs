@@ -6,18 +6,19 @@
 mod attempt;
 mod throttle;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_config::data_dir::DirectoryIndex;
 use millrace_model::LogId;
+use millrace_shard::budget::MemoryBudget;
+use millrace_shard::notice::Notify;
+use millrace_shard::partition::partition_name;
+use millrace_shard::shard::Shard;
 pub use millrace_storage::MoveProgress;
 
-use super::Shard;
-use crate::budget::MemoryBudget;
-use crate::notice::Notify;
-use crate::partition::partition_name;
+use crate::directories::DirectoryTasks;
 use attempt::{Attempt, Interruption};
 use throttle::MoveThrottle;
 
@@ -32,14 +33,11 @@ pub struct MoveStatus {
 }
 
 /// The moves of a shard's partitions.
-pub(super) struct Moves {
+pub(crate) struct Moves {
     /// An entry without a failure has a task.
     statuses: RefCell<BTreeMap<LogId, MoveStatus>>,
     /// Lets one partition copy at a time.
     copy_permit: MemoryBudget,
-    /// The partition whose placement is being changed.
-    switching: Cell<Option<LogId>>,
-    switched: Notify,
     retargeted: Notify,
     /// Only that of shard 0 is used.
     throttle: MoveThrottle,
@@ -50,8 +48,6 @@ impl Default for Moves {
         Self {
             statuses: RefCell::default(),
             copy_permit: MemoryBudget::new(1, usize::MAX),
-            switching: Cell::new(None),
-            switched: Notify::default(),
             retargeted: Notify::default(),
             throttle: MoveThrottle::default(),
         }
@@ -59,12 +55,8 @@ impl Default for Moves {
 }
 
 impl Moves {
-    /// Waits until a log can be opened. A new companion would otherwise be created in the directory
-    /// that its partition is leaving.
-    pub(super) async fn placement_settled(&self, log: LogId) {
-        while self.switching.get() == Some(log.parent()) {
-            self.switched.notified().await;
-        }
+    fn of(shard: &Shard) -> &Self {
+        &DirectoryTasks::of(shard).moves
     }
 
     fn target(&self, log: LogId) -> DirectoryIndex {
@@ -81,53 +73,51 @@ impl Moves {
     }
 }
 
-impl Shard {
-    /// Starts moving a partition of this shard and its companions, instead of any earlier move.
-    pub fn start_move(self: &Rc<Self>, log: LogId, target: DirectoryIndex) {
-        let mut statuses = self.moves.statuses.borrow_mut();
-        let running = statuses.get(&log).filter(|it| it.failure.is_none());
-        let before = running.map(|it| it.target);
-        if before == Some(target) {
-            return;
-        }
-        statuses.insert(
-            log,
-            MoveStatus {
-                target,
-                progress: None,
-                failure: None,
-            },
-        );
-        drop(statuses);
-        match before {
-            Some(_) => self.moves.retargeted.notify(),
-            None => self.spawn_catch_up_detached(run(Rc::clone(self), log)),
-        }
+/// Starts moving a partition of this shard and its companions, instead of any earlier move.
+pub fn start(shard: &Rc<Shard>, log: LogId, target: DirectoryIndex) {
+    let mut statuses = Moves::of(shard).statuses.borrow_mut();
+    let running = statuses.get(&log).filter(|it| it.failure.is_none());
+    let before = running.map(|it| it.target);
+    if before == Some(target) {
+        return;
     }
-
-    /// Returns the move of a partition of this shard, if it is in progress or has failed.
-    pub fn move_status(&self, log: LogId) -> Option<MoveStatus> {
-        self.moves.statuses.borrow().get(&log).cloned()
-    }
-
-    /// Returns this shard's moves that are in progress or have failed.
-    pub fn move_statuses(&self) -> BTreeMap<LogId, MoveStatus> {
-        let mut statuses = self.moves.statuses.borrow_mut();
-        statuses.retain(|log, it| it.failure.is_none() || self.metadata.has_replica(*log));
-        statuses.clone()
+    statuses.insert(
+        log,
+        MoveStatus {
+            target,
+            progress: None,
+            failure: None,
+        },
+    );
+    drop(statuses);
+    match before {
+        Some(_) => Moves::of(shard).retargeted.notify(),
+        None => shard.spawn_catch_up_detached(run(Rc::clone(shard), log)),
     }
 }
 
+/// Returns the move of a partition of this shard, if it is in progress or has failed.
+pub fn status(shard: &Shard, log: LogId) -> Option<MoveStatus> {
+    Moves::of(shard).statuses.borrow().get(&log).cloned()
+}
+
+/// Returns this shard's moves that are in progress or have failed.
+pub fn statuses(shard: &Shard) -> BTreeMap<LogId, MoveStatus> {
+    let mut statuses = Moves::of(shard).statuses.borrow_mut();
+    statuses.retain(|log, it| it.failure.is_none() || shard.metadata().has_replica(*log));
+    statuses.clone()
+}
+
 async fn run(shard: Rc<Shard>, log: LogId) {
-    let moves = &shard.moves;
+    let moves = Moves::of(&shard);
     loop {
         let target = moves.target(log);
         let result = Attempt::new(&shard, log, target).run().await;
         match result {
             _ if moves.target(log) != target => {}
             Err(Interruption::Retargeted) => {}
-            Err(Interruption::Failed(reason)) if shard.metadata.has_replica(log) => {
-                let partition = partition_name(&shard.metadata.name(log.topic), log);
+            Err(Interruption::Failed(reason)) if shard.metadata().has_replica(log) => {
+                let partition = partition_name(&shard.metadata().name(log.topic), log);
                 millrace_log::warn!(%partition, why = reason, "cannot move the replica to another directory");
                 return moves.update(log, |it| {
                     it.progress = None;

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use millrace_model::ShardId;
 use millrace_runtime::{elapsed, now, sleep};
+use millrace_shard::shard::Shard;
 
-use crate::shard::Shard;
+use super::Moves;
 
 const RATE_SETTING: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
@@ -48,11 +49,11 @@ pub(super) async fn admit(shard: &Rc<Shard>, bytes: u64) {
             .ok()
     };
     while let Some(rate) = shard
-        .metadata
+        .metadata()
         .broker_setting(RATE_SETTING)
         .or_else(configured)
     {
-        let query = async move |first: Rc<Shard>| first.moves.throttle.admit(bytes, rate);
+        let query = async move |first: Rc<Shard>| Moves::of(&first).throttle.admit(bytes, rate);
         match shard.on(ShardId(0), query).await {
             Ok(Err(wait)) => sleep(wait).await,
             Ok(Ok(())) | Err(_) => return,

@@ -4,18 +4,19 @@ use std::rc::Rc;
 
 use millrace_model::{ErrorCode, FrameHeader, Gap, GapCause, LogId, Offset};
 use millrace_replication::Rejection;
+use millrace_shard::partition::{PartitionLog, Sources, skip_damage};
+use millrace_shard::shard::Shard;
 use millrace_storage::{CopyRequest, CopyResult};
 use millrace_tier::{Bucket, Priority, Seek, TierError, find, load_head, load_object};
 
 use super::PeerReplicas;
-use crate::partition::{PartitionLog, Sources, skip_damage};
-use crate::shard::Shard;
+use crate::ShardServices;
 
 /// Repairs a partition's only replica while it is opened, and skips what the bucket lacks too.
 ///
 /// # Errors
 /// A block or the bucket may have the records, but cannot be read.
-pub(in crate::shard) async fn repair_only_replica(
+pub(crate) async fn repair_only_replica(
     shard: &Rc<Shard>,
     name: &str,
     log: &PartitionLog,
@@ -30,11 +31,7 @@ pub(in crate::shard) async fn repair_only_replica(
         skip_damage(name, log, None).await;
     }
     // A rebuild also separates a damaged compacted segment from the leftovers that it overlaps.
-    let sources = Sources::new(
-        Rc::new(PeerReplicas(Rc::downgrade(shard))),
-        log.id(),
-        Rc::default(),
-    );
+    let sources = Sources::for_opening(Rc::new(PeerReplicas(Rc::downgrade(shard))), log.id());
     while log.has_damage() && matches!(log.rebuild(&sources).await, Ok(Some(_))) {}
     if log.has_damage() && sources.bucket_error.borrow().is_none() {
         skip_damage(name, log, Some(&sources)).await;
@@ -53,7 +50,7 @@ pub(super) async fn read(
     request: &CopyRequest,
 ) -> Result<CopyResult, Rejection> {
     let mut gap = GapCause::Missing.until(request.offsets.end);
-    let is_tiered = shard.metadata.settings(log).is_ok_and(|it| it.tiers());
+    let is_tiered = shard.metadata().settings(log).is_ok_and(|it| it.tiers());
     let Some(bucket) = shard.tiering().bucket().filter(|_| is_tiered) else {
         return Ok(Err(gap));
     };

@@ -18,17 +18,18 @@ use std::time::{Duration, Instant};
 use millrace_model::{BrokerId, LeaderEpoch, LogId, Timestamp, sort};
 use millrace_replication::cluster::{self, LeaderRecovery};
 use millrace_runtime::{elapsed, now, sleep};
+use millrace_shard::notice::Notify;
+use millrace_shard::partition::{Partition, RESTART_TIMEOUT};
+use millrace_shard::planted::{Planted, is_planted};
+use millrace_shard::shard::Shard;
+use millrace_shard::{clock, join, tasks};
 use millrace_wire::LogState;
 
 use super::catch_up::{self, Outcome, OwnLog, PeerCandidate};
 use super::later_epochs::{self, LaterEpochs};
 use super::requests::{describe, online_shard};
-use super::unverified_epochs;
-use crate::notice::Notify;
-use crate::partition::{EpochMark, Partition, RESTART_TIMEOUT};
-use crate::planted::{Planted, is_planted};
-use crate::shard::Shard;
-use crate::{clock, join, tasks};
+use super::unverified_epochs::{self, EpochMark};
+use crate::ShardServices;
 
 /// How long a candidate waits for replicas without which it could accept writes.
 const SHORT_WAIT: Duration = Duration::from_secs(10);
@@ -53,7 +54,7 @@ const MAX_CATCHING_UP: usize = 16;
 
 /// The unverified replicas of a shard, by partition.
 #[derive(Default)]
-pub(in crate::shard) struct Candidates {
+pub(crate) struct Candidates {
     unverified: RefCell<BTreeMap<LogId, UnverifiedReplica>>,
     elected: RefCell<BTreeMap<LogId, Rc<Election>>>,
     catching_up: RefCell<BTreeSet<LogId>>,
@@ -96,8 +97,8 @@ type Responses = BTreeMap<(BrokerId, LogId), Option<LogState>>;
 
 impl Candidates {
     /// Marks the replicas that the broker has at its registration as unverified.
-    pub(in crate::shard) fn register(shard: &Rc<Shard>) {
-        let (this, cluster) = (&shard.candidates, shard.metadata.cluster());
+    pub(crate) fn register(shard: &Rc<Shard>) {
+        let (this, cluster) = (&shard.recovery().candidates, shard.metadata().cluster());
         let logs = cluster.topics().flat_map(|topic| topic.logs());
         let logs = logs.filter(|(log, it)| {
             it.replicas.len() > 1 && it.replicas.contains(&shard.broker()) && shard.owns(*log)
@@ -114,7 +115,7 @@ impl Candidates {
     }
 
     /// Prepares a log of broker `local_id` for the assignment `state`.
-    pub(in crate::shard) fn assign(
+    pub(crate) fn assign(
         &self,
         local_id: BrokerId,
         partition: &Partition,
@@ -188,12 +189,12 @@ impl Candidates {
 
 /// Compares logs in rounds while there are candidates. Never returns.
 async fn run(shard: Rc<Shard>) {
-    let (this, mut pause) = (&shard.candidates, MIN_PAUSE);
+    let (this, mut pause) = (&shard.recovery().candidates, MIN_PAUSE);
     loop {
         let changed = this.changed.notified();
         this.elected
             .borrow_mut()
-            .retain(|log, _| shard.metadata.has_replica(*log));
+            .retain(|log, _| shard.metadata().has_replica(*log));
         if this.elected.borrow().is_empty() {
             changed.await;
             pause = MIN_PAUSE;
@@ -209,7 +210,7 @@ async fn run(shard: Rc<Shard>) {
 async fn round(shard: &Rc<Shard>, elected: Vec<(LogId, Rc<Election>)>) {
     let (mut ready, mut requests) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     let prepare = |(log, election): (LogId, Rc<Election>)| {
-        let cluster = shard.metadata.cluster();
+        let cluster = shard.metadata().cluster();
         let Some((local_logs, state)) =
             own_logs(shard, log, election.epoch).zip(cluster.partition(log))
         else {
@@ -249,7 +250,7 @@ async fn round(shard: &Rc<Shard>, elected: Vec<(LogId, Rc<Election>)>) {
         Vec<OwnLog>,
         cluster::Partition,
     )| {
-        let is_current = shard.metadata.cluster().partition(log) == Some(&state);
+        let is_current = shard.metadata().cluster().partition(log) == Some(&state);
         if is_current && own_logs(shard, log, election.epoch).as_ref() == Some(&local_logs) {
             decide(shard, election, &local_logs, state, &responses.borrow());
         }
@@ -259,7 +260,13 @@ async fn round(shard: &Rc<Shard>, elected: Vec<(LogId, Rc<Election>)>) {
 
 /// Returns the logs of a partition, its own first, if all are ready to be compared.
 fn own_logs(shard: &Shard, log: LogId, epoch: LeaderEpoch) -> Option<Vec<OwnLog>> {
-    if shard.candidates.catching_up.borrow().contains(&log) {
+    if shard
+        .recovery()
+        .candidates
+        .catching_up
+        .borrow()
+        .contains(&log)
+    {
         return None;
     }
     let local_log = |id| {
@@ -275,7 +282,7 @@ fn own_logs(shard: &Shard, log: LogId, epoch: LeaderEpoch) -> Option<Vec<OwnLog>
         })
     };
     shard
-        .metadata
+        .metadata()
         .companions(log.topic)
         .logs(log)
         .map(local_log)
@@ -290,7 +297,7 @@ fn decide(
     state: cluster::Partition,
     responses: &Responses,
 ) {
-    let (this, log) = (&shard.candidates, local_logs[0].id.parent());
+    let (this, log) = (&shard.recovery().candidates, local_logs[0].id.parent());
     let (mut peer_candidates, mut awaited, mut is_opening) = (Vec::new(), Vec::new(), false);
     for &broker in state.replicas.iter().filter(|it| **it != shard.broker()) {
         let states = || local_logs.iter().map(|it| responses.get(&(broker, it.id)));
@@ -373,7 +380,7 @@ fn decide(
                     let count = |it: &mut UnverifiedReplica| {
                         *it.handovers.entry(plan.broker).or_default() += 1
                     };
-                    shard.candidates.with(log, count);
+                    shard.recovery().candidates.with(log, count);
                 }
                 Outcome::Unusable => election.excluded.borrow_mut().push(plan.broker),
             }
@@ -422,7 +429,7 @@ fn before_next_round(
     election: Rc<Election>,
     step: impl AsyncFnOnce(&Shard, &Election) + 'static,
 ) {
-    let mut catching_up = shard.candidates.catching_up.borrow_mut();
+    let mut catching_up = shard.recovery().candidates.catching_up.borrow_mut();
     if catching_up.len() >= MAX_CATCHING_UP {
         election.is_queued.set(true);
         election.retry_at.set(Some(now() + MAX_BACKOFF));
@@ -433,8 +440,13 @@ fn before_next_round(
     let shard = Rc::clone(shard);
     tasks::catch_up_detached(async move {
         step(&shard, &election).await;
-        shard.candidates.catching_up.borrow_mut().remove(&log);
-        shard.candidates.changed.notify();
+        shard
+            .recovery()
+            .candidates
+            .catching_up
+            .borrow_mut()
+            .remove(&log);
+        shard.recovery().candidates.changed.notify();
     });
 }
 
@@ -461,7 +473,7 @@ fn max_wait(
     awaited: &[BrokerId],
     default_wait: Duration,
 ) -> Duration {
-    let cluster = shard.metadata.cluster();
+    let cluster = shard.metadata().cluster();
     let topic = cluster.topic(log.topic).expect("the partition exists");
     // A recovered quorum also marks partitions, but keeps their eligible replicas.
     let is_unclean = state.recovery == LeaderRecovery::Recovering && state.eligible.is_empty();

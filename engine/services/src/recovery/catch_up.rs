@@ -13,12 +13,12 @@ use millrace_replication::cluster::{
 };
 use millrace_replication::partition::{CandidateLog, CatchUp, OtherLog, Position};
 use millrace_runtime::sleep;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_storage::{CopyRequest, ReplicaRun};
 use millrace_wire::LogDescription;
 
 use super::requests::read;
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// A candidate that lacks more offsets than this hands over if it can.
 const MAX_COPIED_OFFSETS: u64 = 10_000;
@@ -303,7 +303,7 @@ async fn hand_over(
     let (log, leader_epoch) = (plan.log.parent(), state.leader_epoch);
     if !state.in_sync.contains(&plan.broker) {
         let member = |&broker: &BrokerId| {
-            let epoch = shard.metadata.cluster().broker(broker)?.epoch;
+            let epoch = shard.metadata().cluster().broker(broker)?.epoch;
             Some(InSyncMember { broker, epoch })
         };
         let partitions = vec![AlterPartition {
@@ -342,7 +342,7 @@ async fn hand_over(
 }
 
 async fn propose(shard: &Shard, command: Command) -> Result<(), Box<dyn Error>> {
-    let CommandResult::Partitions(outcomes) = shard.controller.propose(command).await? else {
+    let CommandResult::Partitions(outcomes) = shard.controller().propose(command).await? else {
         return Ok(());
     };
     match outcomes.iter().find(|it| it.code != ErrorCode::None) {

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use millrace_model::{BrokerId, Frame, LogId, Offset, Timestamp};
 use millrace_runtime::{elapsed, now, sleep};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_storage::CopyRequest;
 use millrace_wire::LogState;
 
 use super::requests::{describe, online_shard, read};
-use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// How long a comparison waits for a replica that is being repaired, and how often it retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -102,7 +102,7 @@ async fn ask_other_followers(
     offsets: Range<Offset>,
 ) -> Mismatch {
     let from = offsets.start;
-    let state = shard.metadata.partition(partition.id());
+    let state = shard.metadata().partition(partition.id());
     let mut followers = state.map(|it| it.in_sync.clone()).unwrap_or_default();
     followers.retain(|it| ![leader, shard.broker()].contains(it));
     for follower in followers {
@@ -117,14 +117,14 @@ async fn ask_other_followers(
 
 /// Returns the leader, if it is another broker and can be expected to respond.
 fn online_leader(shard: &Shard, log: LogId) -> Option<BrokerId> {
-    let cluster = shard.metadata.cluster();
+    let cluster = shard.metadata().cluster();
     let leader = cluster.partition_of(log)?.leader?;
     online_shard(&cluster, leader, log).and((leader != shard.broker()).then_some(leader))
 }
 
 /// A follower outside the in-sync set may still be about to truncate its log by epoch.
 fn is_in_sync_with(shard: &Shard, log: LogId, leader: BrokerId) -> bool {
-    let state = shard.metadata.partition(log);
+    let state = shard.metadata().partition(log);
     state.is_ok_and(|it| it.leader == Some(leader) && it.in_sync.contains(&shard.broker()))
 }
 

@@ -14,9 +14,10 @@ use millrace_model::{ErrorCode, LeaderEpoch, LogId};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{self, EPOCH_SKIPS, EpochSkip};
 use millrace_runtime::{random, sleep};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 
-use crate::partition::Partition;
-use crate::shard::Shard;
+use crate::ShardServices;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -37,7 +38,7 @@ struct Conflict {
 
 /// Requests a skip if the replica's log is later than the assignment `state`. Returns whether the
 /// replica must wait for it.
-pub(in crate::shard) fn check_own_log(
+pub(crate) fn check_own_log(
     shard: &Shard,
     partition: &Partition,
     state: &cluster::Partition,
@@ -62,7 +63,7 @@ pub(super) fn request_skip(
         return false;
     }
     let (this, conflict) = (
-        &shard.candidates.later_epochs,
+        &shard.recovery().candidates.later_epochs,
         Conflict { assigned, stored },
     );
     this.conflicts.borrow_mut().insert(log.parent(), conflict);
@@ -74,7 +75,7 @@ pub(super) fn request_skip(
 
 /// Proposes skips until no partition waits for one.
 async fn run(shard: Rc<Shard>) {
-    let (this, mut last_error) = (&shard.candidates.later_epochs, None);
+    let (this, mut last_error) = (&shard.recovery().candidates.later_epochs, None);
     while !this.conflicts.borrow().is_empty() {
         if let Err(rejection) = skip(&shard).await {
             if last_error.replace(rejection.code) != Some(rejection.code) {
@@ -88,15 +89,15 @@ async fn run(shard: Rc<Shard>) {
 
 async fn skip(shard: &Shard) -> Result<(), Rejection> {
     // Another replica also has a later epoch if this broker's image is merely behind.
-    shard.controller.catch_up().await?;
+    shard.controller().catch_up().await?;
     let Some((log, Conflict { assigned, stored })) = widest_conflict(shard) else {
         return Ok(());
     };
     shard.require_feature_level(EPOCH_SKIPS).await?;
     let skip = EpochSkip::beyond(log, assigned, stored, random());
-    match shard.controller.propose(skip.into()).await {
+    match shard.controller().propose(skip.into()).await {
         Ok(_) => {
-            let topic = shard.metadata.name(log.topic);
+            let topic = shard.metadata().name(log.topic);
             millrace_log::warn!(
                 %topic, partition = %log.partition, %assigned, %stored,
                 "the metadata is older than a log and may lack other changes too; leader epochs and producer IDs were skipped"
@@ -110,8 +111,13 @@ async fn skip(shard: &Shard) -> Result<(), Rejection> {
 
 /// Forgets the partitions that have a new epoch, and returns the one that needs the longest skip.
 fn widest_conflict(shard: &Shard) -> Option<(LogId, Conflict)> {
-    let cluster = shard.metadata.cluster();
-    let mut conflicts = shard.candidates.later_epochs.conflicts.borrow_mut();
+    let cluster = shard.metadata().cluster();
+    let mut conflicts = shard
+        .recovery()
+        .candidates
+        .later_epochs
+        .conflicts
+        .borrow_mut();
     conflicts.retain(|log, it| {
         let state = cluster.partition(*log);
         state.is_some_and(|state| state.leader_epoch == it.assigned)

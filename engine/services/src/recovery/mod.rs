@@ -6,7 +6,6 @@
 //! | `candidates` | keeps a restarted replica from leading until its logs are compared |
 //! | `catch_up` | adopts a better log, or hands the leadership to its replica |
 //! | `differences` | compares a follower's records with its leader's, and starts their repair |
-//! | `high_watermarks` | reveals a log that has lost its end, and restores its high watermark |
 //! | `later_epochs` | makes older metadata skip the leader epochs that logs already have |
 //! | `requests` | describes and reads logs across brokers |
 //! | `scrubber` | validates all stored records periodically |
@@ -17,32 +16,93 @@ mod bucket;
 mod candidates;
 mod catch_up;
 mod differences;
-pub(super) mod high_watermarks;
-pub(super) mod later_epochs;
+mod later_epochs;
 mod requests;
-pub(super) mod scrubber;
-pub(super) mod unverified_epochs;
-pub(super) mod warnings;
+mod scrubber;
+mod unverified_epochs;
+mod warnings;
 
-pub(super) use bucket::repair_only_replica;
-pub(super) use candidates::Candidates;
-pub(super) use requests::PeerReplicas;
 pub use requests::respond;
 
-use millrace_model::{LogId, Timestamp};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use super::Shard;
+use millrace_model::LogId;
+use millrace_replication::{Rejection, cluster};
+use millrace_shard::partition::{OtherReplicas, Partition, PartitionLog};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::ServiceFuture;
+use millrace_shard::shard::storage_services::{RecoveryService, WaitingLeader};
+use millrace_shard::tasks;
 
-/// Returns the partitions whose elected leader waits for another replica, with the time of the
-/// election and a message for operators.
-pub fn waiting_leaders(shard: &Shard) -> Vec<(LogId, Timestamp, String)> {
-    shard.candidates.waiting()
+use candidates::Candidates;
+use requests::PeerReplicas;
+use scrubber::Scrubber;
+use unverified_epochs::EpochMark;
+
+use crate::ShardServices;
+
+/// A shard's state for comparing and repairing logs.
+#[derive(Default)]
+pub struct Recovery {
+    candidates: Candidates,
+    scrubber: Scrubber,
+    /// The marks of unverified epochs that are not stored yet. `None` while no task stores any.
+    pending_marks: RefCell<Option<Vec<EpochMark>>>,
+    /// The warnings about files that logs had set aside when they were last opened.
+    warnings_at_opening: RefCell<BTreeMap<LogId, Vec<String>>>,
+}
+
+impl RecoveryService for Recovery {
+    fn start(&self, shard: &Rc<Shard>) {
+        tasks::background(scrubber::run(Rc::clone(shard)));
+    }
+
+    fn other_replicas(&self, shard: &Rc<Shard>) -> Rc<dyn OtherReplicas> {
+        Rc::new(PeerReplicas(Rc::downgrade(shard)))
+    }
+
+    fn broker_registered(&self, shard: &Rc<Shard>) {
+        Candidates::register(shard);
+    }
+
+    fn repair_only_replica<'a>(
+        &self,
+        shard: &'a Rc<Shard>,
+        name: &'a str,
+        log: &'a PartitionLog,
+    ) -> ServiceFuture<'a, Result<(), Rejection>> {
+        Box::pin(bucket::repair_only_replica(shard, name, log))
+    }
+
+    fn partition_opened(&self, shard: &Rc<Shard>, partition: &Partition) {
+        warnings::record_opening(shard, partition);
+    }
+
+    fn prepare_assignment(
+        &self,
+        shard: &Shard,
+        partition: &Partition,
+        state: &cluster::Partition,
+    ) -> bool {
+        self.candidates.assign(shard.broker(), partition, state);
+        !later_epochs::check_own_log(shard, partition, state)
+    }
+
+    fn partition_changed(&self, shard: &Rc<Shard>, log: LogId) {
+        unverified_epochs::mark_if_unclean(shard, log);
+    }
+
+    fn waiting_leaders(&self) -> Vec<WaitingLeader> {
+        self.candidates.waiting()
+    }
 }
 
 /// Describes the records that the shard keeps without serving them, or that its leaders have lost.
 pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
-    let unknown = shard.deleted_logs.unexplained().into_iter();
-    let unknown = unknown.filter(|log| !shard.metadata.has_replica(*log));
+    let unknown = shard.unexplained_logs().into_iter();
+    let unknown = unknown.filter(|log| !shard.metadata().has_replica(*log));
     let mut entries: Vec<_> = unknown
         .map(|log| {
             (
@@ -59,6 +119,6 @@ pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
             (partition.id(), message)
         }));
     }
-    entries.extend(shard.candidates.losses.borrow().iter().cloned());
+    entries.extend(shard.recovery().candidates.losses.borrow().iter().cloned());
     entries
 }

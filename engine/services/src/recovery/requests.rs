@@ -13,15 +13,15 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, Cluster, DiskFault};
 use millrace_replication::partition::OtherLog;
 use millrace_runtime::sleep;
+use millrace_shard::partition::{CopyResponse, OtherReplica, OtherReplicas};
+use millrace_shard::peers::unexpected_response;
+use millrace_shard::shard::Shard;
 use millrace_storage::{CopyRequest, CopyResult};
 use millrace_wire::{
     LogDescription, LogRequest, LogResponse, LogState, MAX_MESSAGE_LEN, Request, Response,
 };
 
 use super::{bucket, scrubber, unverified_epochs};
-use crate::partition::{CopyResponse, OtherReplica, OtherReplicas};
-use crate::peers::unexpected_response;
-use crate::shard::Shard;
 
 /// A description comes from memory, while a read may have to search a segment.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -91,10 +91,10 @@ fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
         let is_offline = shard
             .directories()
             .of(log)
-            .is_some_and(|it| !it.is_online() || it.is_stalled.get());
+            .is_some_and(|it| !it.is_online() || it.is_stalled());
         return match is_offline
-            || shard.partitions.has_failed(log)
-            || !shard.metadata.has_replica(log)
+            || shard.partitions().has_failed(log)
+            || !shard.metadata().has_replica(log)
         {
             true => LogState::Offline,
             false => LogState::Opening,
@@ -230,7 +230,7 @@ async fn send(
             format!("broker {broker} does not respond"),
         )
     };
-    let owner = online_shard(&shard.metadata.cluster(), broker, log);
+    let owner = online_shard(&shard.metadata().cluster(), broker, log);
     let (peers, owner) = shard.peers().zip(owner).ok_or_else(unavailable)?;
     let request = Request::Logs(Box::new(request));
     let expired = async {
@@ -247,14 +247,14 @@ async fn send(
 }
 
 /// Gives a shard's partitions access to their other replicas.
-pub(in crate::shard) struct PeerReplicas(pub(in crate::shard) Weak<Shard>);
+pub(crate) struct PeerReplicas(pub(crate) Weak<Shard>);
 
 impl OtherReplicas for PeerReplicas {
     fn of(&self, log: LogId) -> Vec<OtherReplica> {
         let Some(shard) = self.0.upgrade() else {
             return Vec::new();
         };
-        let mut state = shard.metadata.partition(log).unwrap_or_default();
+        let mut state = shard.metadata().partition(log).unwrap_or_default();
         state.replicas.retain(|it| *it != shard.broker());
         sort::by_key(&mut state.replicas, |it| {
             (
@@ -267,7 +267,7 @@ impl OtherReplicas for PeerReplicas {
             broker,
             is_leader: state.leader == Some(broker),
             is_complete: state.in_sync.contains(&broker) || state.eligible.contains(&broker),
-            is_online: online_shard(&shard.metadata.cluster(), broker, log).is_some(),
+            is_online: online_shard(&shard.metadata().cluster(), broker, log).is_some(),
         };
         state.replicas.into_iter().map(replica).collect()
     }
@@ -294,12 +294,12 @@ impl OtherReplicas for PeerReplicas {
 
     fn may_have_lost(&self, log: LogId, epochs: &RangeInclusive<LeaderEpoch>) -> bool {
         let shard = self.0.upgrade();
-        shard.is_some_and(|it| unverified_epochs::covers(&it.metadata.cluster(), log, epochs))
+        shard.is_some_and(|it| unverified_epochs::covers(&it.metadata().cluster(), log, epochs))
     }
 
     fn accepts_loss(&self, log: LogId) -> bool {
         self.0.upgrade().is_some_and(|shard| {
-            let cluster = shard.metadata.cluster();
+            let cluster = shard.metadata().cluster();
             cluster
                 .topic(log.topic)
                 .is_some_and(|it| cluster.allows_unclean_leader(it))

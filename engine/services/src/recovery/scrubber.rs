@@ -12,13 +12,14 @@ use millrace_config::config::Unlimited;
 use millrace_model::{LogId, Offset};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, random, sleep};
+use millrace_shard::metrics::Counter;
+use millrace_shard::notice::Notify;
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
 use millrace_wire::ScrubProgress;
 
 use super::differences;
-use crate::metrics::Counter;
-use crate::notice::Notify;
-use crate::partition::Partition;
-use crate::shard::Shard;
+use crate::ShardServices;
 
 /// The first pass leaves the disk to log recovery and catch-up for this long.
 const START_DELAY: Duration = Duration::from_secs(10 * 60);
@@ -33,7 +34,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The state of a shard's passes.
 #[derive(Default)]
-pub(in crate::shard) struct Scrubber {
+pub(crate) struct Scrubber {
     progress: Cell<ScrubProgress>,
     /// Whether an operator has requested a pass that has not started yet.
     is_requested: Cell<bool>,
@@ -43,7 +44,7 @@ pub(in crate::shard) struct Scrubber {
 /// Returns the progress of all shards. With `start`, they first start over.
 pub(super) async fn progress(shard: &Rc<Shard>, start: bool) -> Result<ScrubProgress, Rejection> {
     let shard_progress = async move |shard: Rc<Shard>| {
-        let scrubber = &shard.scrubber;
+        let scrubber = &shard.recovery().scrubber;
         if start {
             scrubber.is_requested.set(true);
             scrubber.requested.notify();
@@ -67,11 +68,11 @@ pub(super) async fn progress(shard: &Rc<Shard>, start: bool) -> Result<ScrubProg
 }
 
 /// Runs the passes that are due or requested, until the broker shuts down.
-pub(in crate::shard) async fn run(shard: Rc<Shard>) {
+pub(crate) async fn run(shard: Rc<Shard>) {
     shard.joined().wait().await;
-    let (scrubber, mut last, mut max_interval) = (&shard.scrubber, now(), START_DELAY);
+    let (scrubber, mut last, mut max_interval) = (&shard.recovery().scrubber, now(), START_DELAY);
     while shard.draining().raised().is_none() {
-        let changed = or(scrubber.requested.notified(), shard.config.changed());
+        let changed = or(scrubber.requested.notified(), shard.config_changed());
         let is_requested = scrubber.is_requested.take();
         match interval(&shard).map(|it| it.min(max_interval).saturating_sub(elapsed(last))) {
             Some(remaining) if !is_requested && !remaining.is_zero() => {
@@ -117,14 +118,14 @@ struct Pass<'a> {
 impl Pass<'_> {
     async fn run(self) {
         let shard = self.shard;
-        shard.scrubber.progress.set(running());
+        shard.recovery().scrubber.progress.set(running());
         let mut logs = Vec::new();
         for directory in shard.directories().online() {
             match directory.storage().directories().await {
                 Ok(on_disk) => logs.extend(
                     on_disk
                         .into_iter()
-                        .filter(|it| shard.owns(*it) && shard.metadata.has_replica(*it)),
+                        .filter(|it| shard.owns(*it) && shard.metadata().has_replica(*it)),
                 ),
                 Err(error) => {
                     millrace_log::error!(%error, "the scrubber cannot list the logs");
@@ -144,13 +145,13 @@ impl Pass<'_> {
 
     async fn scrub(&self, log: LogId) {
         let shard = self.shard;
-        let was_open = shard.partitions.is_in_use(log);
-        if !shard.metadata.has_replica(log) {
+        let was_open = shard.partitions().is_in_use(log);
+        if !shard.metadata().has_replica(log) {
             return;
         }
         // The error is already logged.
         let Ok(partition) = shard.replica(log).await else {
-            return self.count(|it| it.damaged += u64::from(shard.metadata.has_replica(log)));
+            return self.count(|it| it.damaged += u64::from(shard.metadata().has_replica(log)));
         };
         let (mut next, end) = (Offset::ZERO, partition.log().written_end());
         let (mut failed_at, mut is_stuck) = (None, false);
@@ -171,7 +172,7 @@ impl Pass<'_> {
                         partition.repair_if_damaged();
                     }
                     next = reached;
-                    shard.metrics.add(Counter::Scrubbed, bytes as u64);
+                    shard.metrics().add(Counter::Scrubbed, bytes as u64);
                     self.count(|it| it.bytes += bytes as u64);
                     self.pace(&partition, bytes).await;
                 }
@@ -197,14 +198,14 @@ impl Pass<'_> {
             }
         }
         shard
-            .metrics
+            .metrics()
             .add(Counter::ScrubFindings, u64::from(failed_at.is_some()));
         match is_damaged {
             true => self.count(|it| it.damaged += 1),
             false => self.count(|it| it.repaired += u64::from(failed_at.is_some())),
         }
         if !was_open && !partition.has_problem() {
-            shard.partitions.close_unused(&partition);
+            shard.partitions().close_unused(&partition);
         }
     }
 
@@ -215,7 +216,10 @@ impl Pass<'_> {
         }
         let rate = shard.config().log_scrub_rate.0.max(1) as f64 / f64::from(shard.shards().get());
         let pause = sleep(Duration::from_secs_f64(bytes.max(READ_LEN) as f64 / rate));
-        let changed = or(shard.scrubber.requested.notified(), shard.config.changed());
+        let changed = or(
+            shard.recovery().scrubber.requested.notified(),
+            shard.config_changed(),
+        );
         let ended = async {
             partition.closed().await;
         };
@@ -227,14 +231,14 @@ impl Pass<'_> {
     fn should_continue(&self) -> bool {
         let is_enabled = self.is_requested || interval(self.shard).is_some();
         is_enabled
-            && !self.shard.scrubber.is_requested.get()
+            && !self.shard.recovery().scrubber.is_requested.get()
             && self.shard.draining().raised().is_none()
     }
 
     fn count(&self, change: impl FnOnce(&mut ScrubProgress)) {
-        let mut progress = self.shard.scrubber.progress.get();
+        let mut progress = self.shard.recovery().scrubber.progress.get();
         change(&mut progress);
-        self.shard.scrubber.progress.set(progress);
+        self.shard.recovery().scrubber.progress.set(progress);
     }
 }
 

@@ -17,13 +17,22 @@ use millrace_replication::cluster::{
     Cluster, Command, ConfigChange, LeaderRecovery, NAMED_SETTINGS, NamedKind, NamedOwner,
 };
 use millrace_runtime::sleep;
+use millrace_shard::shard::Shard;
+use millrace_shard::tasks;
 use millrace_storage::log_id;
 
-use crate::partition::EpochMark;
-use crate::shard::Shard;
-use crate::tasks;
+use crate::ShardServices;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Records that the leader of `epoch` may have lacked committed records of the epochs before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct EpochMark {
+    pub(super) log: LogId,
+    pub(super) epoch: LeaderEpoch,
+    /// The first of those epochs.
+    pub(super) lacks_from: LeaderEpoch,
+}
 
 impl EpochMark {
     fn name(self) -> String {
@@ -45,8 +54,8 @@ pub(super) fn covers(cluster: &Cluster, log: LogId, epochs: &RangeInclusive<Lead
 }
 
 /// Marks the logs of a partition if this broker has won an unclean election.
-pub(in crate::shard) fn mark_if_unclean(shard: &Rc<Shard>, log: LogId) {
-    let epoch = match shard.metadata.cluster().partition(log) {
+pub(crate) fn mark_if_unclean(shard: &Rc<Shard>, log: LogId) {
+    let epoch = match shard.metadata().cluster().partition(log) {
         Some(state)
             if state.recovery == LeaderRecovery::Recovering
                 && state.leader == Some(shard.broker())
@@ -57,7 +66,7 @@ pub(in crate::shard) fn mark_if_unclean(shard: &Rc<Shard>, log: LogId) {
         }
         _ => return,
     };
-    for log in shard.metadata.companions(log.topic).logs(log) {
+    for log in shard.metadata().companions(log.topic).logs(log) {
         let lacks_from = LeaderEpoch::default();
         mark(
             shard,
@@ -72,10 +81,10 @@ pub(in crate::shard) fn mark_if_unclean(shard: &Rc<Shard>, log: LogId) {
 
 /// Stores a mark in the background.
 pub(super) fn mark(shard: &Rc<Shard>, mark: EpochMark) {
-    if shard.metadata.cluster().feature_level() < NAMED_SETTINGS {
+    if shard.metadata().cluster().feature_level() < NAMED_SETTINGS {
         return;
     }
-    let pending = &shard.replicas().pending_marks;
+    let pending = &shard.recovery().pending_marks;
     let has_task = pending.borrow().is_some();
     pending.borrow_mut().get_or_insert_default().push(mark);
     if !has_task {
@@ -84,7 +93,7 @@ pub(super) fn mark(shard: &Rc<Shard>, mark: EpochMark) {
 }
 
 async fn store_pending(shard: Rc<Shard>) {
-    let pending = &shard.replicas().pending_marks;
+    let pending = &shard.recovery().pending_marks;
     loop {
         let marks = pending.replace(Some(Vec::new())).unwrap_or_default();
         if marks.is_empty() {
@@ -106,13 +115,13 @@ async fn store_pending(shard: Rc<Shard>) {
 
 async fn store(shard: &Shard, resource: &NamedOwner, marks: &[EpochMark]) {
     loop {
-        let changes = changes(&shard.metadata.cluster(), resource, marks);
+        let changes = changes(&shard.metadata().cluster(), resource, marks);
         if changes.is_empty() {
             return;
         }
         let owner = resource.clone();
         match shard
-            .controller
+            .controller()
             .propose(Command::AlterNamedConfigs { owner, changes })
             .await
         {

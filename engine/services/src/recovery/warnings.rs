@@ -3,9 +3,10 @@
 use std::rc::Rc;
 
 use millrace_model::LogId;
+use millrace_shard::partition::{Partition, partition_name};
+use millrace_shard::shard::Shard;
 
-use crate::partition::{Partition, partition_name};
-use crate::shard::Shard;
+use crate::ShardServices;
 
 /// Returns the warnings of all logs that this shard has opened, including those that it has closed.
 pub(super) fn all(shard: &Shard) -> Vec<(LogId, String)> {
@@ -17,11 +18,8 @@ pub(super) fn all(shard: &Shard) -> Vec<(LogId, String)> {
                 .map(|it| (partition.id(), it)),
         );
     }
-    let Some(replicas) = shard.replicas.get() else {
-        return warnings;
-    };
-    let mut at_opening = replicas.warnings_at_opening.borrow_mut();
-    at_opening.retain(|log, _| shard.metadata.has_replica(*log));
+    let mut at_opening = shard.recovery().warnings_at_opening.borrow_mut();
+    at_opening.retain(|log, _| shard.metadata().has_replica(*log));
     for (log, messages) in at_opening.iter() {
         if shard.open_partition(*log).is_none() {
             warnings.extend(messages.iter().map(|it| (*log, it.clone())));
@@ -31,9 +29,9 @@ pub(super) fn all(shard: &Shard) -> Vec<(LogId, String)> {
 }
 
 /// Logs the warnings of a newly opened log, and keeps them for when it is closed as unused.
-pub(in crate::shard) fn record_opening(shard: &Rc<Shard>, partition: &Partition) {
+pub(crate) fn record_opening(shard: &Rc<Shard>, partition: &Partition) {
     let (messages, id) = (of(shard, partition), partition.id());
-    let mut at_opening = shard.replicas().warnings_at_opening.borrow_mut();
+    let mut at_opening = shard.recovery().warnings_at_opening.borrow_mut();
     if at_opening.remove(&id).as_ref() != Some(&messages) {
         for message in &messages {
             millrace_log::warn!(
@@ -49,7 +47,7 @@ pub(in crate::shard) fn record_opening(shard: &Rc<Shard>, partition: &Partition)
 
 fn of(shard: &Shard, partition: &Partition) -> Vec<String> {
     let (name, log) = (partition.name(), partition.log());
-    let name_of = |id: LogId| partition_name(&shard.metadata.name(id.topic), id).to_string();
+    let name_of = |id: LogId| partition_name(&shard.metadata().name(id.topic), id).to_string();
     let truncated = log.backups().into_iter().filter(|it| it.is_committed);
     let truncated = truncated.map(|it| {
         let (from, last) = (it.from, it.to.0 - 1);

@@ -6,15 +6,17 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
 use millrace_model::{Offset, Timestamp};
+use millrace_shard::notice::Signal;
+use millrace_shard::tasks;
 use millrace_tier::{
     Bucket, Entry, Head, ObjectId, ObjectIndex, Priority, Seek, TierError, keys, load_head,
     load_index, load_page,
 };
 
+use super::source::apply_head;
 use super::{RemoteLog, unavailable};
-use crate::notice::Signal;
-use crate::partition::StoreRepair;
-use crate::tasks;
+use crate::TieredPartition;
+use crate::tiering::status::StoreRepair;
 
 /// The memory that is charged for a cached item in addition to its lists.
 const ITEM_OVERHEAD: usize = 1 << 10;
@@ -68,7 +70,7 @@ impl RemoteLog {
     /// Returns the serial of the oldest head whose objects may be served. After a compaction, an
     /// earlier object may hold a value whose tombstone no longer exists.
     pub(super) fn required_serial(&self) -> u64 {
-        let tier = self.partition.upgrade().map(|it| it.log.tier());
+        let tier = self.partition.upgrade().map(|it| it.log().tier());
         let compacted = tier.filter(|it| it.compacted_to > Offset::ZERO);
         compacted
             .map_or(0, |it| it.serial)
@@ -191,7 +193,7 @@ impl RemoteLog {
 
     fn request_repair(&self, repair: StoreRepair) {
         if let Ok(partition) = self.partition() {
-            partition.tier().request_store_repair(repair);
+            partition.upload().request_store_repair(repair);
         }
     }
 
@@ -204,11 +206,11 @@ impl RemoteLog {
                 .update(|it| it.max(head.serial));
         }
         let partition = self.partition()?;
-        if let Some(source) = &partition.source {
-            return source.apply_head(head);
+        if let Some(source) = partition.source() {
+            return apply_head(source, head);
         }
-        let start = head.log_start.min(partition.log.local_start());
-        if start > partition.log.log_start() && head.deleted_at.is_none() {
+        let start = head.log_start.min(partition.log().local_start());
+        if start > partition.log().log_start() && head.deleted_at.is_none() {
             // A separate task, because the reader may be cancelled.
             let (done, raised) = futures_channel::oneshot::channel();
             tasks::catch_up_detached(async move {

@@ -7,13 +7,16 @@ use std::time::{Duration, Instant};
 
 use millrace_model::{Offset, Timestamp};
 use millrace_runtime::{elapsed, now, sleep};
+use millrace_shard::planted::{Planted, is_planted};
+use millrace_shard::{clock, tasks};
 use millrace_storage::ReadError;
 use millrace_tier::TierError;
 
 use super::RemoteLog;
 use super::memory::Charge;
-use crate::planted::{Planted, is_planted};
-use crate::{clock, tasks};
+
+/// The released logger name of this module.
+const LOGGER: &str = "millrace_engine::partition::remote::demand";
 
 /// Maximum offsets of a partition that are loaded at once. Further readers wait.
 const MAX_DEMANDS: usize = 64;
@@ -86,12 +89,11 @@ impl Failures {
             },
         };
         if !failure.is_reported
-            && (is_confirmed
-                || elapsed(failure.first_attempt_at) >= log.shard.stores().read_timeout())
+            && (is_confirmed || elapsed(failure.first_attempt_at) >= log.shard.read_timeout())
         {
             failure.is_reported = true;
             if let Ok(partition) = log.partition() {
-                millrace_log::error!(partition = partition.name(), error = %failure.error, "cannot read from remote storage");
+                millrace_log::tracing::error!(target: LOGGER, partition = partition.name(), error = %failure.error, "cannot read from remote storage");
             }
         }
         self.0.borrow_mut().insert(failure).backoff

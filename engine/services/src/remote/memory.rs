@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_runtime::{elapsed, sleep};
+use millrace_shard::budget::MemoryBudget;
+use millrace_shard::notice::Notify;
+use millrace_shard::partition::PartitionLog;
+use millrace_shard::tasks;
 use millrace_storage::CacheLoan;
 use millrace_storage::disk::ShardDisk;
 
 use super::{CachedRange, Demand, RemoteLog};
-use crate::budget::MemoryBudget;
-use crate::notice::Notify;
-use crate::partition::PartitionLog;
-use crate::tasks;
 
 /// The sweep interval while loads wait for memory. Each sweep makes their readers ask again.
 const BUSY_SWEEP_INTERVAL: Duration = Duration::from_millis(500);

@@ -24,51 +24,34 @@ mod reader;
 mod search;
 mod source;
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::any::Any;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
+use futures_lite::future::BoxedLocal;
 use millrace_model::{LogId, Offset, Timestamp};
+use millrace_shard::notice::Notify;
+use millrace_shard::partition::{Partition, RemoteTier};
+use millrace_shard::shard::Shard;
 use millrace_tier::{Bucket, BucketError, TierError};
 
-use super::Partition;
-use crate::notice::Notify;
 use catalog::Catalog;
 use demand::Demand;
 use memory::Memory;
 use range::CachedRange;
-pub use reader::{Access, LogRead, RecordLocation};
+pub use reader::{Access, RecordLocation};
 pub use search::time_of;
-pub(super) use source::Source;
+use source::SourcePoll;
 
-/// The result of [`RemoteStores::first_unstored`].
-pub(crate) type PendingCheck = Pin<Box<dyn Future<Output = Option<(Offset, TierError)>>>>;
-
-/// The shard's stores, settings and quota.
-pub(crate) trait RemoteStores {
-    /// Returns a read-only store, or the cluster's own.
-    fn bucket(&self, source: Option<&str>) -> Option<Rc<dyn Bucket>>;
-
-    /// Waits until the fetch quota allows a read of this size.
-    fn quota(&self, bytes: u64) -> Pin<Box<dyn Future<Output = ()>>>;
-
-    /// Returns the first of `offsets` without an intact copy in the cluster's store, and the reason.
-    fn first_unstored(&self, log: LogId, offsets: Range<Offset>) -> PendingCheck;
-
-    /// `remote.storage.read.timeout.ms`
-    fn read_timeout(&self) -> Duration;
-
-    /// `remote.storage.poll.interval.ms`
-    fn poll_interval(&self) -> Duration;
-}
+use crate::ShardServices;
 
 /// The remote reads of one shard.
 #[derive(Default)]
 pub(crate) struct RemoteReads {
-    stores: OnceCell<Box<dyn RemoteStores>>,
+    shard: Weak<Shard>,
     memory: Rc<Memory>,
     hits: Cell<u64>,
     misses: Cell<u64>,
@@ -96,9 +79,11 @@ pub struct RemoteReadFailure {
 }
 
 impl RemoteReads {
-    /// Sets the stores. Only the first call takes effect.
-    pub(crate) fn connect(&self, stores: impl RemoteStores + 'static) {
-        let _ = self.stores.set(Box::new(stores));
+    pub(crate) fn new(shard: Weak<Shard>) -> Self {
+        Self {
+            shard,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn stats(&self) -> RemoteReadStats {
@@ -114,10 +99,8 @@ impl RemoteReads {
         let failure_of = |log: &Rc<RemoteLog>| {
             let source_failure = log
                 .partition()
-                .ok()?
-                .source
-                .as_ref()
-                .and_then(|it| it.current_failure());
+                .ok()
+                .map(|_| log.source_poll.current_failure())?;
             let failure = source_failure.or_else(|| {
                 log.demands
                     .borrow()
@@ -133,20 +116,62 @@ impl RemoteReads {
         self.memory.logs().iter().filter_map(failure_of).collect()
     }
 
-    pub(super) fn stores(&self) -> &dyn RemoteStores {
-        &**self
-            .stores
-            .get()
-            .expect("the shard sets its stores before it opens a partition")
+    /// Returns a read-only store, or the cluster's own.
+    fn bucket(&self, source: Option<&str>) -> Option<Rc<dyn Bucket>> {
+        match source {
+            Some(name) => self.shard.upgrade()?.tiering().source_bucket(name),
+            None => self.shard.upgrade()?.tiering().bucket(),
+        }
+    }
+
+    /// Waits until the fetch quota allows a read of this size.
+    async fn quota(&self, bytes: u64) {
+        if let Some(shard) = self.shard.upgrade() {
+            shard.tiering().fetch_quota(bytes).await;
+        }
+    }
+
+    fn read_timeout(&self) -> Duration {
+        self.shard
+            .upgrade()
+            .map_or(Duration::ZERO, |it| it.tiering().settings().read_timeout)
+    }
+
+    fn poll_interval(&self) -> Duration {
+        self.shard
+            .upgrade()
+            .map_or(Duration::ZERO, |it| it.tiering().settings().poll_interval)
+    }
+}
+
+impl RemoteTier for RemoteReads {
+    fn poll_source(&self, partition: &Partition) {
+        RemoteReader::new(partition).poll_source();
+    }
+
+    fn first_unstored(
+        &self,
+        log: LogId,
+        offsets: Range<Offset>,
+    ) -> BoxedLocal<Option<(Offset, String)>> {
+        let shard = self.shard.upgrade();
+        Box::pin(async move {
+            let Some(shard) = shard else {
+                return std::future::pending().await;
+            };
+            let (offset, error) = shard.uploads().first_unstored(log, offsets).await?;
+            Some((offset, error.to_string()))
+        })
     }
 }
 
 /// The cached ranges and the loads of one partition.
-pub(super) struct RemoteLog {
+struct RemoteLog {
     id: LogId,
     partition: Weak<Partition>,
     shard: Rc<RemoteReads>,
     catalog: Catalog,
+    source_poll: SourcePoll,
     /// The ranges may overlap.
     ranges: RefCell<Vec<Rc<CachedRange>>>,
     demands: RefCell<BTreeMap<Offset, Rc<Demand>>>,
@@ -157,38 +182,52 @@ pub(super) struct RemoteLog {
     changed: Notify,
 }
 
-/// Reads a partition's records from its object store. [`Partition::remote`] returns it.
+/// Reads a partition's records from its object store. [`crate::TieredPartition::remote`] returns it.
 #[derive(Clone, Copy)]
 pub struct RemoteReader<'a> {
     partition: &'a Partition,
 }
 
 impl<'a> RemoteReader<'a> {
-    pub(super) fn new(partition: &'a Partition) -> Self {
+    #[inline]
+    pub(crate) fn new(partition: &'a Partition) -> Self {
         Self { partition }
+    }
+
+    /// Returns the state of remote reads, if there has been one.
+    #[inline]
+    fn existing_state(self) -> Option<&'a Rc<RemoteLog>> {
+        self.partition.remote_state().get()?.downcast_ref()
     }
 
     /// Returns the state of remote reads, and marks it as used.
     fn state(self) -> &'a Rc<RemoteLog> {
-        let remote = self.partition.remote.get_or_init(|| {
-            Rc::new(RemoteLog {
-                id: self.partition.id,
-                partition: Weak::clone(&self.partition.weak_self),
-                shard: Rc::clone(&self.partition.context.remote),
+        self.partition.remote_state().get_or_init(|| {
+            let shard: Rc<dyn Any> = Rc::clone(self.partition.remote_tier()) as _;
+            Box::new(Rc::new(RemoteLog {
+                id: self.partition.id(),
+                partition: self.partition.downgrade(),
+                shard: shard
+                    .downcast()
+                    .expect("this crate provides the remote tier"),
                 catalog: Catalog::default(),
+                source_poll: SourcePoll::default(),
                 ranges: RefCell::default(),
                 demands: RefCell::default(),
                 lag_times: RefCell::default(),
                 used_at: Cell::new(None),
                 changed: Notify::default(),
-            })
+            }))
         });
+        let remote = self
+            .existing_state()
+            .expect("only this module sets the state");
         if remote
             .used_at
             .replace(Some(millrace_runtime::now()))
             .is_none()
         {
-            remote.shard.memory.register(remote, &self.partition.log);
+            remote.shard.memory.register(remote, self.partition.log());
         }
         remote
     }
@@ -204,11 +243,8 @@ impl RemoteLog {
     }
 
     fn bucket(&self) -> Result<Rc<dyn Bucket>, TierError> {
-        let settings = self.partition()?.log.settings();
-        let bucket = self
-            .shard
-            .stores()
-            .bucket(settings.remote_storage_source.as_deref());
+        let settings = self.partition()?.log().settings();
+        let bucket = self.shard.bucket(settings.remote_storage_source.as_deref());
         bucket.ok_or_else(|| unavailable("it is not configured on this broker"))
     }
 
@@ -216,8 +252,7 @@ impl RemoteLog {
     fn wake(&self) {
         self.changed.notify();
         if let Ok(partition) = self.partition() {
-            partition.watchers.notify_all(self.id);
-            partition.log.notify();
+            partition.wake_readers();
         }
     }
 }

@@ -8,6 +8,9 @@ use std::time::Instant;
 use millrace_model::Offset;
 use millrace_net::TimeSlice;
 use millrace_runtime::{elapsed, now};
+use millrace_shard::metrics::Stage;
+use millrace_shard::pages::Run;
+use millrace_shard::partition::nanos;
 use millrace_storage::AbortedTransaction;
 use millrace_tier::{
     BucketError, Entry, FormatError, ObjectId, ObjectIndex, Priority, Seek, Span, TierError,
@@ -15,9 +18,6 @@ use millrace_tier::{
 
 use super::RemoteLog;
 use super::memory::Charge;
-use crate::metrics::Stage;
-use crate::pages::Run;
-use crate::partition::nanos;
 
 /// The size of a load that a reader waits for, and the minimum for read-ahead.
 pub(super) const MIN_RANGE: usize = 512 << 10;
@@ -170,10 +170,7 @@ impl RemoteLog {
     async fn download(&self, plan: &Plan) -> Result<Contents, TierError> {
         let (started_at, key, positions) =
             (now(), plan.entry.key(self.id), plan.span.bytes.clone());
-        self.shard
-            .stores()
-            .quota(positions.end - positions.start)
-            .await;
+        self.shard.quota(positions.end - positions.start).await;
         let bytes = match self
             .bucket()?
             .get(&key, Some(positions), Priority::Read)
@@ -203,7 +200,9 @@ impl RemoteLog {
                 .get(at..at + len_of(&block.bytes))
                 .ok_or(FormatError::Truncated);
             match frames.and_then(|frames| block.check(frames, self.id).map(|()| frames)) {
-                Ok(frames) => blocks.push(partition.log.copy_frames(frames, block.offsets.clone())),
+                Ok(frames) => {
+                    blocks.push(partition.log().copy_frames(frames, block.offsets.clone()))
+                }
                 Err(reason) if blocks.is_empty() => return Err(damaged(reason)),
                 Err(_) => break,
             }
@@ -219,8 +218,7 @@ impl RemoteLog {
             .collect();
         aborted.sort_unstable_by_key(|it| it.first);
         partition
-            .context
-            .metrics
+            .metrics()
             .record(Stage::Remote, self.id.topic, nanos(elapsed(started_at)));
         Ok(Contents {
             blocks,

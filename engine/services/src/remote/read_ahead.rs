@@ -3,11 +3,11 @@
 use std::rc::Rc;
 
 use millrace_model::Offset;
+use millrace_shard::tasks;
 use millrace_tier::TierError;
 
 use super::range::MIN_RANGE;
 use super::{CachedRange, RemoteLog};
-use crate::tasks;
 
 /// Larger requests would not make a store faster.
 const MAX_RANGE: usize = 4 << 20;

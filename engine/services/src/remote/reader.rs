@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use futures_lite::future::or;
 use millrace_model::Offset;
+use millrace_shard::partition::LogRead;
 use millrace_storage::{AbortedTransaction, ReadError};
 
 use super::range::MIN_RANGE;
 use super::{CachedRange, RemoteLog, RemoteReader};
-use crate::pages::Run;
 
 /// The expected pattern of reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,30 +29,13 @@ pub enum RecordLocation {
     Loading,
 }
 
-/// The frames of one read, all from the same tier.
-#[derive(Default)]
-pub struct LogRead {
-    pub runs: Vec<Run>,
-    /// Remote frames come with their aborted transactions, because compaction can replace both.
-    pub remote_aborted: Option<Vec<AbortedTransaction>>,
-}
-
-impl LogRead {
-    pub fn local(runs: Vec<Run>) -> Self {
-        Self {
-            runs,
-            remote_aborted: None,
-        }
-    }
-}
-
 impl RemoteReader<'_> {
     /// Records a consumer's position, and starts to load the records there if they are remote.
     ///
     /// # Errors
     /// The store cannot be read at this offset.
     pub fn prepare_read(self, from: Offset) -> Result<RecordLocation, ReadError> {
-        if let Some(remote) = self.partition.remote.get() {
+        if let Some(remote) = self.existing_state() {
             remote.release_ranges_before(from);
         }
         match self.partition.is_remote(from)
@@ -68,7 +51,7 @@ impl RemoteReader<'_> {
 
     /// Like [`Self::prepare_read`], but starts no load. An error counts as the end of the load.
     pub fn is_loading(self, from: Offset) -> bool {
-        self.partition.remote.get().is_some_and(|remote| {
+        self.existing_state().is_some_and(|remote| {
             remote.release_ranges_before(from);
             self.partition.is_remote(from)
                 && remote.current(from).is_none()
@@ -112,13 +95,13 @@ impl RemoteReader<'_> {
                 .expect("a current range is loaded");
             let mut new_runs =
                 self.partition
-                    .log
+                    .log()
                     .select_frames(&contents.blocks, next..end, remaining);
             if new_runs.is_empty() && runs.is_empty() {
                 // Compaction has merged frames across the local start offset.
                 new_runs = self
                     .partition
-                    .log
+                    .log()
                     .select_frames(&contents.blocks, range.clone(), 0);
             }
             let len: usize = new_runs.iter().map(|run| run.range.len()).sum();

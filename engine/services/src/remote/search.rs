@@ -8,14 +8,15 @@ use futures_lite::future::or;
 use millrace_macros::boxed;
 use millrace_model::{BatchHeader, Offset, Timestamp};
 use millrace_runtime::{Sleep, now, sleep};
+use millrace_shard::pages::Run;
+use millrace_shard::partition::Partition;
+use millrace_shard::tasks;
 use millrace_storage::ReadError;
 use millrace_tier::{Entry, Seek, TierError};
 
 use super::demand::Failures;
 use super::{Access, RemoteLog, RemoteReader};
-use crate::pages::Run;
-use crate::partition::Partition;
-use crate::tasks;
+use crate::TieredPartition;
 
 /// Bytes read at a time. It covers a block unless its frames are large.
 const SEARCH_READ_LEN: usize = 256 << 10;
@@ -33,7 +34,7 @@ struct Candidate {
 impl RemoteReader<'_> {
     /// Searches the first block of `offsets` that may contain `time`. Returns the record, or the
     /// offset at which the search continues.
-    pub(in crate::partition) async fn search(
+    pub(crate) async fn search(
         self,
         time: Timestamp,
         offsets: Range<Offset>,
@@ -50,16 +51,13 @@ impl RemoteReader<'_> {
             return Ok(ControlFlow::Break((from, time)));
         }
         let runs = Box::pin(self.read_for_search(from)).await?;
-        let found = self.partition.log.find_timestamp_in(&runs, time, from);
+        let found = self.partition.log().find_timestamp_in(&runs, time, from);
         let next = runs.last().map_or(from, |run| run.next);
         Ok(found.map_or(ControlFlow::Continue(next), ControlFlow::Break))
     }
 
     /// Returns the start of the block that contains `offset`, or `None` if the record has expired.
-    pub(in crate::partition) async fn block_start(
-        self,
-        offset: Offset,
-    ) -> Result<Option<Offset>, ReadError> {
+    pub(crate) async fn block_start(self, offset: Offset) -> Result<Option<Offset>, ReadError> {
         let lookup = async |log: &RemoteLog| {
             let head = log.head(offset.plus(1)).await?;
             if offset < self.partition.log_start() {
@@ -105,16 +103,14 @@ impl RemoteReader<'_> {
     #[boxed]
     pub async fn time_at(&self, offset: Offset, deadline: Instant) -> Option<Timestamp> {
         let cached = || {
-            self.partition
-                .remote
-                .get()?
+            self.existing_state()?
                 .lag_times
                 .borrow()
                 .get(&offset)
                 .copied()
         };
         if cached().is_none() {
-            start_time_lookup(self.partition.weak_self.upgrade()?, offset);
+            start_time_lookup(self.partition.downgrade().upgrade()?, offset);
         }
         let lookup = async {
             while cached()?.is_none() {
@@ -129,11 +125,11 @@ impl RemoteReader<'_> {
         or(lookup, timeout).await
     }
 
-    pub(in crate::partition) fn max_timestamp(self) -> Timestamp {
-        match &self.partition.source {
+    pub(crate) fn max_timestamp(self) -> Timestamp {
+        match self.partition.source() {
             _ if self.partition.local_start() <= self.partition.log_start() => Timestamp::NONE,
-            Some(source) => source.max_timestamp(),
-            None => self.partition.log.tier().newest,
+            Some(source) => source.offsets().max_timestamp,
+            None => self.partition.log().tier().newest,
         }
     }
 

@@ -1,38 +1,29 @@
-//! The offsets of a read-only partition, which follow the head in another cluster's store.
+//! Polls the head of a read-only partition in another cluster's store.
 //!
 //! The local log stays empty, and each replica polls for itself. A poll ends by waking the waiting
 //! readers, which start the next one, so a partition without readers causes no requests.
-//!
-//! **Invariant:** the offsets never fall.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Instant;
 
 use millrace_macros::boxed;
-use millrace_model::{Offset, Timestamp, TopicSettings};
+use millrace_model::Offset;
 use millrace_runtime::{elapsed, now, sleep};
+use millrace_shard::partition::{Source, SourceOffsets};
+use millrace_shard::tasks;
 use millrace_storage::ReadError;
 use millrace_tier::{Head, Priority, TierError, keys};
 
 use super::demand::{ABANDON_TIMEOUT, Failure, Failures};
 use super::{RemoteLog, RemoteReader, unavailable};
-use crate::tasks;
 
 #[derive(Default)]
-pub(in crate::partition) struct Source {
-    cached: Cell<Option<Summary>>,
+pub(super) struct SourcePoll {
     state: Cell<PollState>,
     /// The end of the last poll's request.
     polled_at: Cell<Option<Instant>>,
     failures: Failures,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Summary {
-    start: Offset,
-    end: Offset,
-    max_timestamp: Timestamp,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -43,48 +34,11 @@ enum PollState {
     Pausing,
 }
 
-impl Source {
-    pub(in crate::partition) fn of(
-        log: millrace_model::LogId,
-        settings: &TopicSettings,
-    ) -> Option<Box<Self>> {
-        (settings.remote_storage_source.is_some() && log.companion_kind().is_none())
-            .then(Box::default)
-    }
-
-    pub(super) fn apply_head(&self, head: &Head) -> Result<(), TierError> {
-        if head.is_purged {
-            return Err(TierError::Deleted);
-        }
-        let previous = self.summary();
-        self.cached.set(Some(Summary {
-            start: previous.start.max(head.log_start),
-            end: previous.end.max(head.tiered_end),
-            max_timestamp: head.max_timestamp(),
-        }));
-        Ok(())
-    }
-
-    pub(in crate::partition) fn start(&self) -> Offset {
-        self.summary().start
-    }
-
-    pub(in crate::partition) fn end(&self) -> Option<Offset> {
-        self.cached.get().map(|it| it.end)
-    }
-
-    pub(super) fn max_timestamp(&self) -> Timestamp {
-        self.summary().max_timestamp
-    }
-
+impl SourcePoll {
     pub(super) fn current_failure(&self) -> Option<Failure> {
         self.failures
             .get()
             .filter(|_| self.state.get() != PollState::Idle)
-    }
-
-    fn summary(&self) -> Summary {
-        self.cached.get().unwrap_or_default()
     }
 }
 
@@ -95,8 +49,11 @@ impl RemoteReader<'_> {
     /// # Errors
     /// That head cannot be read.
     pub fn knows_offsets(self) -> Result<bool, ReadError> {
-        match &self.partition.source {
-            Some(source) if source.end().is_none() => source.failures.check().map(|()| false),
+        match self.partition.source() {
+            Some(source) if source.end().is_none() => self
+                .existing_state()
+                .map_or(Ok(()), |it| it.source_poll.failures.check())
+                .map(|()| false),
             _ => Ok(true),
         }
     }
@@ -108,10 +65,12 @@ impl RemoteReader<'_> {
     /// The first head cannot be read.
     #[boxed]
     pub async fn refresh_offsets(&self) -> Result<(), ReadError> {
-        while let Some(source) = &self.partition.source {
+        while self.partition.is_read_only() {
             self.poll_source();
-            let is_awaited =
-                source.state.get() == PollState::Requesting && source.failures.get().is_none();
+            let is_awaited = self.existing_state().is_some_and(|it| {
+                let poll = &it.source_poll;
+                poll.state.get() == PollState::Requesting && poll.failures.get().is_none()
+            });
             if !is_awaited && self.knows_offsets()? {
                 break;
             }
@@ -123,46 +82,44 @@ impl RemoteReader<'_> {
     /// Starts a poll if the partition is read-only and one is due.
     #[inline]
     pub fn poll_source(self) {
-        if let Some(source) = self
-            .partition
-            .source
-            .as_ref()
-            .filter(|it| it.state.get() == PollState::Idle)
-        {
-            self.start_poll(source);
+        let is_idle = |it: &Rc<RemoteLog>| it.source_poll.state.get() == PollState::Idle;
+        if self.partition.is_read_only() && self.existing_state().is_none_or(is_idle) {
+            self.start_poll();
         }
     }
 
-    fn start_poll(self, source: &Source) {
-        source.state.set(PollState::Requesting);
-        if source
+    fn start_poll(self) {
+        let remote = self.state();
+        let poll = &remote.source_poll;
+        poll.state.set(PollState::Requesting);
+        if poll
             .polled_at
             .get()
             .is_some_and(|it| elapsed(it) >= ABANDON_TIMEOUT)
         {
-            source.failures.clear();
+            poll.failures.clear();
         }
-        tasks::catch_up_detached(Rc::clone(self.state()).poll());
+        tasks::catch_up_detached(Rc::clone(remote).poll());
     }
 }
 
 impl RemoteLog {
     async fn poll(self: Rc<Self>) {
-        let (started_at, mut pause) = (now(), self.shard.stores().poll_interval());
-        let result = self.reload_head().await;
+        let (started_at, mut pause) = (now(), self.shard.poll_interval());
+        let (result, poll) = (self.reload_head().await, &self.source_poll);
         self.update_source(|source| {
             match result {
                 Ok(()) => {
-                    source.cached.set(Some(source.summary()));
-                    source.failures.clear();
+                    source.advance(source.offsets());
+                    poll.failures.clear();
                 }
-                Err(error) => pause = source.failures.add(&self, error, started_at),
+                Err(error) => pause = poll.failures.add(&self, error, started_at),
             }
-            source.polled_at.set(Some(now()));
-            source.state.set(PollState::Pausing);
+            poll.polled_at.set(Some(now()));
+            poll.state.set(PollState::Pausing);
         });
         sleep(pause).await;
-        self.update_source(|source| source.state.set(PollState::Idle));
+        self.update_source(|_| poll.state.set(PollState::Idle));
     }
 
     async fn reload_head(&self) -> Result<(), TierError> {
@@ -186,10 +143,22 @@ impl RemoteLog {
 
     fn update_source(&self, change: impl FnOnce(&Source)) {
         if let Ok(partition) = self.partition()
-            && let Some(source) = &partition.source
+            && let Some(source) = partition.source()
         {
             change(source);
             self.wake();
         }
     }
+}
+
+pub(super) fn apply_head(source: &Source, head: &Head) -> Result<(), TierError> {
+    if head.is_purged {
+        return Err(TierError::Deleted);
+    }
+    source.advance(SourceOffsets {
+        start: head.log_start,
+        end: head.tiered_end,
+        max_timestamp: head.max_timestamp(),
+    });
+    Ok(())
 }

@@ -10,12 +10,12 @@ use millrace_macros::boxed;
 use millrace_model::{TIERING_ACTIVATED, TIERING_ENABLE, TIERING_SOURCE, TopicId, TopicSettings};
 use millrace_replication::Override;
 use millrace_replication::cluster::{ClusterTopic, DeletedTopic, DeletionStage};
+use millrace_shard::shard::partition_count;
 use millrace_tier::{Bucket, Owner, keys};
 use serde::{Deserialize, Serialize};
 
 use super::Tiering;
 use super::document::{self, Document, StoreError};
-use crate::shard::partition_count;
 
 /// The settings that decide which records are deleted.
 const RETENTION_SETTINGS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
@@ -94,8 +94,8 @@ impl Tiering<'_> {
     /// Builds the descriptor of an existing or deleted topic from the current metadata.
     pub fn descriptor(self, id: TopicId, generation: u64) -> Option<Descriptor> {
         let (cluster, defaults) = (
-            self.shard.metadata.cluster(),
-            retention_defaults(&self.shard.metadata.defaults()),
+            self.shard.metadata().cluster(),
+            retention_defaults(&self.shard.metadata().defaults()),
         );
         let topic = match cluster.topic(id) {
             Some(topic) => TopicRecord::describe_existing(topic, defaults),
@@ -113,7 +113,7 @@ impl Tiering<'_> {
     }
 
     /// Removes a deleted topic from the cache.
-    pub(in crate::shard) fn forget_descriptor(self, id: TopicId) {
+    pub(crate) fn forget_descriptor(self, id: TopicId) {
         self.state().ownership.descriptors.borrow_mut().remove(&id);
     }
 }

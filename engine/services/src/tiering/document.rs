@@ -2,11 +2,10 @@
 
 use millrace_model::ErrorCode;
 use millrace_replication::Rejection;
+use millrace_shard::shard::pace::offload;
 use millrace_tier::{Bucket, BucketError, Condition, Priority, TierError, Version, document};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::shard::pace::offload;
 
 /// Maximum writes for one update, each of which may lose against another writer.
 const MAX_ATTEMPTS: usize = 8;

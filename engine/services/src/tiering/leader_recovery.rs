@@ -13,11 +13,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset, TopicId};
+use millrace_model::{LeaderEpoch, LogId, Offset, TopicId};
 use millrace_net::task_watch::{Work, named};
-use millrace_replication::Rejection;
-use millrace_replication::cluster::{self, ClusterTopic, LeaderRecovery};
+use millrace_replication::cluster::LeaderRecovery;
 use millrace_runtime::{random, sleep};
+use millrace_shard::partition::{BucketEnd, Partition, PartitionLog};
+use millrace_shard::shard::{Shard, needs_recovery};
+use millrace_shard::{clock, tasks};
 use millrace_tier::{
     Bucket, ChangeAuthor, Claim, Head, KnownState, Owner, Priority, ReadCache, Seek, TierError,
     Writer, find, keys, load_index, rebuild_head,
@@ -25,10 +27,7 @@ use millrace_tier::{
 
 use super::Tiering;
 use super::uploads::has_diverged;
-use crate::partition::{BucketEnd, Partition, PartitionLog};
-use crate::planted::{Planted, is_planted};
-use crate::shard::Shard;
-use crate::{clock, tasks};
+use crate::ShardServices;
 
 /// The bounds of the pause after a failed attempt, which doubles each time.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -37,34 +36,13 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// The interval at which the request to clear the mark is repeated.
 const CLEAR_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Returns whether a partition must not be served until its leader has recovered.
-fn needs_recovery(topic: &ClusterTopic, state: &cluster::Partition) -> bool {
-    state.recovery == LeaderRecovery::Recovering
-        && topic.is_tiered()
-        && !is_planted(Planted::UncleanLeaderSkipsClaim)
-}
-
-/// Rejects a request for a partition whose leader has not recovered.
-pub(in crate::shard) fn check_recovered(
-    topic: &ClusterTopic,
-    state: &cluster::Partition,
-) -> Result<(), Rejection> {
-    match needs_recovery(topic, state) {
-        true => {
-            let message = "the partition's leader is recovering its log from the remote store";
-            Err(Rejection::new(ErrorCode::NotLeaderOrFollower, message))
-        }
-        false => Ok(()),
-    }
-}
-
 impl Tiering<'_> {
     /// Starts the recoveries that a restart interrupted. A standalone broker is registered before
     /// its shards start, so no metadata change triggers them.
-    pub(in crate::shard) fn resume_leader_recoveries(self) {
+    pub(crate) fn resume_leader_recoveries(self) {
         for topic in self
             .shard
-            .metadata
+            .metadata()
             .cluster()
             .topics()
             .filter(|it| it.is_tiered())
@@ -75,8 +53,8 @@ impl Tiering<'_> {
 
     /// Starts the recoveries and uploads of a topic whose settings have changed. An untiered
     /// partition keeps its mark until a follower joins the ISR.
-    pub(in crate::shard) fn recover_leaders(self, topic: TopicId) {
-        let cluster = self.shard.metadata.cluster();
+    pub(crate) fn recover_leaders(self, topic: TopicId) {
+        let cluster = self.shard.metadata().cluster();
         let logs = Vec::from_iter(
             cluster
                 .topic(topic)
@@ -88,19 +66,19 @@ impl Tiering<'_> {
     }
 
     /// Starts a partition's recovery if it needs one and none is running.
-    pub(in crate::shard) fn recover_leader(self, log: LogId) {
+    pub(crate) fn recover_leader(self, log: LogId) {
         if self.must_recover(log)
-            && self.shard.membership.is_registered()
+            && self.shard.membership().is_registered()
             && let shard = self.shard.to_rc()
-            && shard.replicas().recoveries.borrow_mut().insert(log)
+            && shard.tiering().state().recoveries.borrow_mut().insert(log)
         {
             tasks::catch_up_detached(named(Work::OpenLog.on(log), recover(shard, log)));
         }
     }
 
     /// Returns whether this broker must recover a partition before it leads it.
-    pub(in crate::shard) fn must_recover(self, log: LogId) -> bool {
-        let cluster = self.shard.metadata.cluster();
+    pub(crate) fn must_recover(self, log: LogId) -> bool {
+        let cluster = self.shard.metadata().cluster();
         let found = cluster.topic(log.topic).zip(cluster.partition_of(log));
         log == log.parent()
             && found.is_some_and(|(topic, state)| {
@@ -111,17 +89,20 @@ impl Tiering<'_> {
 
 async fn recover(shard: Rc<Shard>, log: LogId) {
     let marked = || {
-        let state = shard.metadata.partition(log).ok()?;
+        let state = shard.metadata().partition(log).ok()?;
         let is_marked = state.recovery == LeaderRecovery::Recovering;
         (is_marked && state.leader == Some(shard.broker())).then_some(state)
     };
     let (mut reconciled, mut backoff, mut reported) = (None, MIN_BACKOFF, String::new());
-    let (failures, since) = (&shard.replicas().failed_recoveries, clock::timestamp());
+    let (failures, since) = (
+        &shard.tiering().state().failed_recoveries,
+        clock::timestamp(),
+    );
     while let Some(state) = marked().filter(|_| shard.draining().raised().is_none()) {
         // If tiered storage is switched off meanwhile, the local log is served as it is.
         if reconciled == Some(state.leader_epoch) || !shard.tiering().must_recover(log) {
             failures.borrow_mut().remove(&log);
-            let broker_epoch = shard.membership.broker_epoch().unwrap_or_default();
+            let broker_epoch = shard.membership().broker_epoch().unwrap_or_default();
             shard.replicas().report_recovered(log, &state, broker_epoch);
             sleep(CLEAR_INTERVAL).await;
         } else if let Err(error) = Box::pin(reconcile(&shard, log, state.leader_epoch)).await {
@@ -140,7 +121,7 @@ async fn recover(shard: Rc<Shard>, log: LogId) {
         }
     }
     failures.borrow_mut().remove(&log);
-    shard.replicas().recoveries.borrow_mut().remove(&log);
+    shard.tiering().state().recoveries.borrow_mut().remove(&log);
 }
 
 async fn reconcile(

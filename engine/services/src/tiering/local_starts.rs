@@ -7,10 +7,10 @@ use futures_lite::future::or;
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, LogId, Offset, ShardCount};
 use millrace_runtime::sleep;
+use millrace_shard::partition::Partition;
 use millrace_wire::{TransactionRequest, TransactionResponse};
 
 use super::Tiering;
-use crate::partition::Partition;
 
 /// Timeout for one request to a follower.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ impl Tiering<'_> {
         let log = partition.id();
         let in_sync = || {
             self.shard
-                .metadata
+                .metadata()
                 .partition(log)
                 .ok()
                 .map(|state| state.in_sync)
@@ -47,7 +47,7 @@ impl Tiering<'_> {
     }
 
     async fn local_start_of(self, broker: BrokerId, log: LogId) -> Option<Offset> {
-        let shards = ShardCount::new(self.shard.metadata.cluster().broker(broker)?.shards)?;
+        let shards = ShardCount::new(self.shard.metadata().cluster().broker(broker)?.shards)?;
         let request = TransactionRequest::LocalStart { log };
         let response = self
             .shard

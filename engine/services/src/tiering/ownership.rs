@@ -9,13 +9,13 @@ use millrace_macros::boxed;
 use millrace_model::TopicId;
 use millrace_replication::cluster::FoundingId;
 use millrace_runtime::{elapsed, now, random};
+use millrace_shard::notice::Notify;
 use millrace_tier::{Bucket, BucketError, Condition, Owner, Priority, keys};
 use serde::{Deserialize, Serialize};
 
 use super::Tiering;
 use super::descriptor::TopicRecord;
 use super::document::{self, Document, StoreError};
-use crate::notice::Notify;
 
 /// How long a successful check of the owner is reused. Fencing does not depend on it, because
 /// heads and descriptors name their owner too.
@@ -67,7 +67,7 @@ impl Tiering<'_> {
 
     /// Returns the cluster's founding ID.
     pub fn founding_id(self) -> Result<FoundingId, StoreError> {
-        let founding_id = self.shard.metadata.cluster().founding_id();
+        let founding_id = self.shard.metadata().cluster().founding_id();
         founding_id
             .ok_or_else(|| StoreError::Unavailable("the cluster has no founding ID yet".to_owned()))
     }
@@ -156,7 +156,7 @@ impl Tiering<'_> {
             return Err(StoreError::Rejected(reason.to_owned()));
         };
         self.state().ownership.has_seen_store.set(true);
-        let former_ids = self.shard.metadata.cluster().former_founding_ids();
+        let former_ids = self.shard.metadata().cluster().former_founding_ids();
         if former_ids.iter().any(|it| it.to_string() == store.founding) {
             store = take_over_store(&*bucket, store, &founding_id).await?;
         }

@@ -85,7 +85,7 @@ impl Tiering<'_> {
         let config = self.shard.config();
         let dynamic = |name| {
             self.shard
-                .metadata
+                .metadata()
                 .broker_setting(name)
                 .map(Duration::from_millis)
         };
@@ -147,7 +147,7 @@ impl Tiering<'_> {
         };
         let rate = self
             .shard
-            .metadata
+            .metadata()
             .broker_setting(setting)
             .or_else(configured);
         rate.filter(|rate| (1..i64::MAX as u64).contains(rate))

@@ -63,18 +63,18 @@ impl Partition {
     }
 
     /// Returns whether this is a leader whose log has yet to be repaired.
-    pub(crate) fn is_damaged_leader(&self) -> bool {
+    pub fn is_damaged_leader(&self) -> bool {
         self.role.is_assigned_leader() && (self.log.has_damage() || self.repair.is_running())
     }
 
     /// Returns whether the repair waits for the shard to give up this replica's eligibility.
-    pub(crate) fn awaits_withdrawal(&self) -> bool {
+    pub fn awaits_withdrawal(&self) -> bool {
         self.repair.action() == RepairAction::Withdraw
             && (self.log.has_damage() && !self.should_rebuild() || self.differs_from().is_some())
     }
 
     /// Returns whether this is a repaired leader that can neither resume its epoch nor resign.
-    pub(crate) fn awaits_new_epoch(&self) -> bool {
+    pub fn awaits_new_epoch(&self) -> bool {
         self.is_stopped_after_repair()
             && self.role.is_assigned_leader()
             && self.repair.action() == RepairAction::Skip
@@ -86,7 +86,7 @@ impl Partition {
     }
 
     /// Repairs the log if it is damaged and a repair is possible now.
-    pub(crate) fn repair_if_damaged(&self) {
+    pub fn repair_if_damaged(&self) {
         if self.closed.raised().is_some() {
             return;
         }

@@ -6,18 +6,39 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::or;
-use millrace_delays::{Delay, Delivery, MAX_BATCH_HEADERS, MAX_BATCH_RECORDS};
-use millrace_model::batch::{BATCH_HEADER_LEN, RecordFault, Unpacked};
+use millrace_model::batch::Unpacked;
 use millrace_model::{Companion, ErrorCode, LogId, Offset, TopicSettings};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 
-use super::records::MAX_LISTED_RECORDS;
 use super::{BatchInput, BatchRejection, Partition};
 use crate::clock;
 
 /// How long DeleteRecords waits for a checkpoint, which normally takes a second.
 const CHECKPOINT_WAIT: Duration = Duration::from_secs(10);
+
+/// Validates the records of a topic with delayed delivery, on the shard or on another thread.
+pub trait DelayValidator: std::fmt::Debug + Sync {
+    /// Returns the maximum size of a batch's decompressed records.
+    fn max_records_len(&self) -> usize;
+
+    /// Checks that every record of a well-formed batch of `batch_len` bytes can be delivered.
+    fn check(
+        &self,
+        batch: &Unpacked<'_>,
+        batch_len: usize,
+        limits: DelayLimits,
+    ) -> Result<(), BatchRejection>;
+}
+
+/// A topic's limits on delayed records.
+#[derive(Clone, Copy, Debug)]
+pub struct DelayLimits {
+    /// `delivery.delay.max.ms`
+    pub max_delay_ms: u64,
+    /// `max.message.bytes`
+    pub max_message_bytes: usize,
+}
 
 /// The additional state of a log of a topic with delayed delivery.
 #[derive(Default)]
@@ -137,61 +158,4 @@ impl Partition {
         };
         or(released, timeout).await
     }
-}
-
-/// Validates the delay of every record in a well-formed batch.
-pub(super) fn check_delays(batch: &Unpacked<'_>, max_ms: u64) -> Result<(), BatchRejection> {
-    let (now, mut records, mut headers) = (clock::timestamp(), Vec::new(), 0);
-    for (index, record) in (0..).zip(batch.records()) {
-        let record = record.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
-        headers += record.headers().len();
-        if index >= MAX_BATCH_RECORDS || headers > MAX_BATCH_HEADERS {
-            let message = format!(
-                "with delayed delivery, a batch may have at most {MAX_BATCH_RECORDS} records and {MAX_BATCH_HEADERS} headers"
-            );
-            return Err(Rejection::new(ErrorCode::MessageTooLarge, message).into());
-        }
-        if let Err(error) = Delay::from_headers(&record).and_then(|delay| delay.check(now, max_ms))
-            && records.len() < MAX_LISTED_RECORDS
-        {
-            let reason = error.to_string();
-            records.push(RecordFault { index, reason });
-        }
-    }
-    let Some(RecordFault { index, reason }) = records.first() else {
-        return Ok(());
-    };
-    let rejection = Rejection::new(
-        ErrorCode::InvalidRecord,
-        format!("record {index}: {reason}"),
-    );
-    Err(BatchRejection { rejection, records })
-}
-
-/// Rejects a record that would exceed `max.message.bytes` with the headers of its delivery. A full
-/// batch of smaller records is accepted, because delivery divides it.
-pub(super) fn check_delivered_len(
-    batch: &Unpacked<'_>,
-    batch_len: usize,
-    max_message_bytes: usize,
-) -> Result<(), BatchRejection> {
-    /// Upper bounds on the bytes that encode a batch's only record and a header, without contents.
-    const RECORD_OVERHEAD: usize = 20;
-    const HEADER_OVERHEAD: usize = 8;
-    let max_len = max_message_bytes.saturating_sub(Delivery::HEADERS_LEN);
-    let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
-    let mut lens = batch.records().flatten().map(|record| {
-        let headers = record
-            .headers()
-            .map(|it| HEADER_OVERHEAD + it.key.len() + len(it.value));
-        RECORD_OVERHEAD + len(record.key) + len(record.value) + headers.sum::<usize>()
-    });
-    if batch_len <= max_len || lens.all(|len| BATCH_HEADER_LEN + len <= max_len) {
-        return Ok(());
-    }
-    let message = format!(
-        "with delayed delivery, a record must be {} bytes below max.message.bytes",
-        Delivery::HEADERS_LEN
-    );
-    Err(Rejection::new(ErrorCode::MessageTooLarge, message).into())
 }

@@ -2,6 +2,7 @@
 //! taking the memory of the others.
 
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use millrace_controller::FullFiles;
 use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_net::Spinner;
 use millrace_replication::Rejection;
-use millrace_storage::disk::{IoQueue, ShardDisk};
+use millrace_runtime::blocking;
+use millrace_storage::disk::{DiskError, IoKind, IoQueue, ShardDisk};
 use millrace_storage::{
     DeviceScheduler, HighWatermarks, IoScheduler, Storage, StoredHighWatermark,
 };
@@ -44,9 +46,9 @@ pub struct Directory {
     pub(crate) journaling: Rc<Journaling>,
     pub(crate) device: DeviceWatch,
     pub(super) full_files: FullFiles,
-    pub(crate) admission: Cell<Admission>,
+    admission: Cell<Admission>,
     /// Whether the disk has recently stopped completing operations.
-    pub(crate) is_stalled: Cell<bool>,
+    is_stalled: Cell<bool>,
     /// The stored high watermarks, which the first opening of a log loads.
     pub(crate) high_watermarks: RefCell<Option<HighWatermarks>>,
     /// Whether they differ from their file.
@@ -65,7 +67,7 @@ pub struct Directory {
 
 /// The batches that a directory accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub enum Admission {
     /// All.
     Open,
     /// The disk is slow or stalled: only while half of the shard's budget is free.
@@ -129,7 +131,7 @@ impl Directory {
     }
 
     /// Returns an offset below which a log is known to have had committed records.
-    pub(crate) fn stored_high_watermark(&self, log: LogId) -> Offset {
+    pub fn stored_high_watermark(&self, log: LogId) -> Offset {
         self.high_watermark_entry(log)
             .map_or(Offset::ZERO, |it| it.offset)
     }
@@ -148,6 +150,18 @@ impl Directory {
         self.is_stalled.get()
     }
 
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.set(is_stalled);
+    }
+
+    pub fn admission(&self) -> Admission {
+        self.admission.get()
+    }
+
+    pub fn set_admission(&self, admission: Admission) {
+        self.admission.set(admission);
+    }
+
     /// Returns `KAFKA_STORAGE_ERROR` if the directory has failed.
     pub fn check_online(&self) -> Result<(), Rejection> {
         let failure = self.state().failure();
@@ -156,12 +170,34 @@ impl Directory {
         })
     }
 
-    pub(crate) fn queue(&self) -> &IoQueue {
+    pub fn queue(&self) -> &IoQueue {
         &self.parts.queue
     }
 
     pub(crate) fn journal(&self) -> &JournalGroup {
         &self.parts.journal
+    }
+
+    /// Checks the directory's ID, and takes the directory offline if it is gone.
+    pub async fn verify(&self) -> Result<(), DiskError> {
+        let (state, queue) = (Arc::clone(self.state()), Some(self.queue()));
+        // The operation is timed as a transfer, and limited as blocking work.
+        let verifying = pin!(blocking(move || state.verify()));
+        let timed = pin!(async { IoQueue::run(queue, IoKind::Transfer, verifying).await });
+        let verified = IoQueue::run(queue, IoKind::Blocking, timed).await;
+        let verified = verified.map_err(|source| DiskError {
+            operation: "read the ID of",
+            path: self.state().path().to_owned(),
+            source,
+        });
+        verified.inspect_err(|error| self.fail_unless_full(error))
+    }
+
+    /// Takes the directory offline, unless the error is a lack of space.
+    pub fn fail_unless_full(&self, error: &DiskError) {
+        if !error.is_full() {
+            self.state().fail(error.to_string());
+        }
     }
 
     /// Builds a retriable error. `problem` completes a sentence about the directory.

@@ -32,7 +32,6 @@ pub mod problems;
 mod reading;
 mod rebuild;
 mod records;
-mod remote;
 mod repair;
 pub mod replicas;
 mod report_filter;
@@ -47,6 +46,7 @@ mod waiting;
 mod watchers;
 mod writer;
 
+use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
@@ -68,7 +68,7 @@ use problems::ProblemKind;
 use crate::budget::Permit;
 use crate::clock;
 use crate::lane::{LaneSlot, Settle};
-use crate::metrics::Stage;
+use crate::metrics::{ShardMetrics, Stage};
 use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
 use crate::planted::{Planted, is_planted};
@@ -76,34 +76,29 @@ use crate::trace::{Reception, Trace};
 use confirmation::Confirmation;
 pub use damage::{partition_name, reader_id, skip_damage};
 use delays::DelayState;
+pub use delays::{DelayLimits, DelayValidator};
 pub use device::DeviceWatch;
-pub(crate) use directory::Admission;
-pub use directory::{Directory, DirectoryParts};
+pub use directory::{Admission, Directory, DirectoryParts};
 use frame_memory::FrameMemory;
 pub use held_back::BlockingTransaction;
 pub(crate) use journaling::FULL_SPEED_FILL;
 use journaling::Member;
 pub use journaling::{JournalGroup, Journaling, Journals};
-pub(crate) use other_copies::RESTART_TIMEOUT;
-pub use records::{BatchRejection, ValidationLevel, ValidationSampler};
-pub use remote::{
-    Access, LogRead, RecordLocation, RemoteReadFailure, RemoteReadStats, RemoteReader, time_of,
-};
-pub(crate) use remote::{PendingCheck, RemoteStores};
-use remote::{RemoteLog, Source};
+pub use other_copies::RESTART_TIMEOUT;
+pub use reading::{LogRead, RemoteTier, Source, SourceOffsets};
+pub use records::{BatchRejection, MAX_LISTED_RECORDS, ValidationLevel, ValidationSampler};
 pub use repair::RepairAction;
 use repair::RepairState;
 use report_filter::ReportFilter;
-pub(crate) use role::BucketEnd;
+pub use role::BucketEnd;
 use role::RoleState;
 pub use schedulers::device_schedulers;
 pub use sequences::{stamp_of, stamp_of_frame};
-pub(crate) use sources::{CopyResponse, EpochMark, OtherReplica, OtherReplicas, Sources};
+pub use sources::{CopyResponse, OtherReplica, OtherReplicas, Sources};
 use stats::PartitionStats;
 pub use stats::ProducedTotals;
 use tier_status::UploadLink;
-pub use tier_status::{BacklogCause, Tier, TierStatus};
-pub(crate) use tier_status::{Comparison, StoreRepair, UploadProgress};
+pub use tier_status::{Comparison, Tier, UploadTask};
 use waiting::{PendingAcks, UnsettledFrame};
 pub use watchers::Watcher;
 use watchers::Watchers;
@@ -125,7 +120,7 @@ pub struct Partition {
     /// Only the visible log and the waiting log of a topic with delayed delivery have this.
     delays: Option<Box<DelayState>>,
     /// Created by the first read from an object store.
-    remote: OnceCell<Rc<RemoteLog>>,
+    remote: OnceCell<Box<dyn Any>>,
     /// Only a partition of a read-only topic has this.
     source: Option<Box<Source>>,
     /// Whether the topic is a mirror or has been.
@@ -303,7 +298,7 @@ impl Partition {
     }
 
     /// Adopts the directory to which the log is moving. Its writes must be paused.
-    pub(crate) fn set_directory(&self, directory: &Rc<Directory>) {
+    pub fn set_directory(&self, directory: &Rc<Directory>) {
         self.directory.replace(Rc::clone(directory));
         self.member.change_journal();
     }
@@ -313,15 +308,20 @@ impl Partition {
         Tier::new(self)
     }
 
-    /// Returns the reader of the records that are only in an object store.
-    pub fn remote(&self) -> RemoteReader<'_> {
-        RemoteReader::new(self)
+    /// Returns a reference for a task that must not keep the partition open.
+    pub fn downgrade(&self) -> Weak<Self> {
+        Weak::clone(&self.weak_self)
+    }
+
+    /// Returns the metrics of the partition's shard.
+    pub fn metrics(&self) -> &ShardMetrics {
+        &self.context.metrics
     }
 
     pub fn log_start(&self) -> Offset {
         self.source
             .as_ref()
-            .map_or_else(|| self.log.log_start(), |it| it.start())
+            .map_or_else(|| self.log.log_start(), |it| it.offsets().start)
     }
 
     /// Resolves when one of the log's end offsets changes after this call. May resolve spuriously.

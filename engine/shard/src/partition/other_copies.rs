@@ -7,7 +7,7 @@ use millrace_model::BrokerId;
 /// Time to wait for replicas that are not eligible, long enough for a restart. If every eligible
 /// replica lacks the records, they were never committed, and the partition accepts no writes until
 /// they are skipped.
-pub(crate) const RESTART_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+pub const RESTART_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The replicas that are not yet known to lack the damaged records.
 #[derive(Debug, Default)]

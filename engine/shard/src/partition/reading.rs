@@ -1,12 +1,87 @@
-//! Routes a partition's reads and lookups to the tier that has the records.
+//! Decides which tier has a partition's records. `millrace-services` reads the remote one.
 
-use std::ops::{ControlFlow, Range};
+use std::any::Any;
+use std::cell::{Cell, OnceCell};
+use std::ops::Range;
+use std::rc::Rc;
 
-use millrace_macros::boxed;
-use millrace_model::{Offset, Timestamp};
+use futures_lite::future::BoxedLocal;
+use millrace_model::{LogId, Offset, Timestamp, TopicSettings};
 use millrace_storage::{AbortedTransaction, ReadError};
 
-use super::{Access, LogRead, Partition};
+use super::Partition;
+use crate::pages::Run;
+
+/// A shard's access to the records in object stores.
+pub trait RemoteTier: Any {
+    /// Starts to refresh the offsets of a read-only partition, if that is due.
+    fn poll_source(&self, partition: &Partition);
+
+    /// Returns the first of `offsets` without an intact copy in the cluster's store, and the reason.
+    fn first_unstored(
+        &self,
+        log: LogId,
+        offsets: Range<Offset>,
+    ) -> BoxedLocal<Option<(Offset, String)>>;
+}
+
+/// The offsets of a read-only partition, which follow the head in another cluster's store.
+///
+/// **Invariant:** the offsets never fall.
+#[derive(Default)]
+pub struct Source(Cell<Option<SourceOffsets>>);
+
+/// A summary of that head.
+#[derive(Clone, Copy, Default)]
+pub struct SourceOffsets {
+    pub start: Offset,
+    pub end: Offset,
+    pub max_timestamp: Timestamp,
+}
+
+impl Source {
+    pub(super) fn of(log: LogId, settings: &TopicSettings) -> Option<Box<Self>> {
+        (settings.remote_storage_source.is_some() && log.companion_kind().is_none())
+            .then(Box::default)
+    }
+
+    /// Records a head. Lower offsets than the known ones are ignored.
+    pub fn advance(&self, head: SourceOffsets) {
+        let previous = self.offsets();
+        self.0.set(Some(SourceOffsets {
+            start: previous.start.max(head.start),
+            end: previous.end.max(head.end),
+            ..head
+        }));
+    }
+
+    /// Returns the offsets, which are zero until the first head is recorded.
+    pub fn offsets(&self) -> SourceOffsets {
+        self.0.get().unwrap_or_default()
+    }
+
+    /// Returns the end offset, or `None` until the first head is recorded.
+    pub fn end(&self) -> Option<Offset> {
+        self.0.get().map(|it| it.end)
+    }
+}
+
+/// The frames of one read, all from the same tier.
+#[derive(Default)]
+pub struct LogRead {
+    pub runs: Vec<Run>,
+    /// Remote frames come with their aborted transactions, because compaction can replace both.
+    pub remote_aborted: Option<Vec<AbortedTransaction>>,
+}
+
+impl LogRead {
+    pub fn local(runs: Vec<Run>) -> Self {
+        Self {
+            runs,
+            remote_aborted: None,
+        }
+    }
+}
 
 impl Partition {
     /// Returns whether the records come from another cluster's store.
@@ -36,34 +111,9 @@ impl Partition {
         offset < self.local_start() && offset >= self.log_start()
     }
 
-    /// Returns whether a read at `offset` must use [`super::RemoteReader::try_read`].
+    /// Returns whether a read at `offset` must use the store.
     pub fn reads_remotely(&self, offset: Offset) -> bool {
         self.is_read_only() || self.is_remote(offset)
-    }
-
-    /// Reads at least one frame and otherwise at most `max_bytes`, waiting for the store if necessary.
-    ///
-    /// # Errors
-    /// The offset is out of range, or the disk or the store cannot be read there.
-    #[boxed]
-    pub async fn read(
-        &self,
-        range: Range<Offset>,
-        max_bytes: usize,
-        access: Access,
-    ) -> Result<LogRead, ReadError> {
-        loop {
-            if !self.reads_remotely(range.start) {
-                match Box::pin(self.log.read(range.start, max_bytes, range.end)).await {
-                    Err(ReadError::Evicted { .. }) => {}
-                    runs => return runs.map(LogRead::local),
-                }
-            }
-            match self.remote().try_read(range.clone(), max_bytes, access)? {
-                Some(read) => return Ok(read),
-                None => self.remote().changed().await?,
-            }
-        }
     }
 
     /// Returns the aborted transactions of a read, or `None` if its frames have been evicted since
@@ -86,68 +136,28 @@ impl Partition {
         }
     }
 
-    /// Returns the offset and timestamp of the first record with a timestamp of at least `time`.
-    ///
-    /// # Errors
-    /// The disk or the store cannot be read.
-    #[boxed]
-    pub async fn find_timestamp(
-        &self,
-        time: Timestamp,
-    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        self.find_timestamp_within(time, 0).await
+    /// Returns the offsets in the source's store, if the partition is read-only.
+    pub fn source(&self) -> Option<&Source> {
+        self.source.as_deref()
     }
 
-    /// Like [`Self::find_timestamp`], but saves requests if a remote record that is less than
-    /// `tolerance_ms` too old will do. The returned timestamp is then `time`.
-    ///
-    /// # Errors
-    /// The disk or the store cannot be read.
-    #[boxed]
-    pub async fn find_timestamp_within(
-        &self,
-        time: Timestamp,
-        tolerance_ms: i64,
-    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        let mut from = Offset::ZERO;
-        loop {
-            from = from.max(self.log_start());
-            let end = self.local_start();
-            if from >= end || time > self.remote().max_timestamp() {
-                match Box::pin(self.log.find_timestamp(time)).await {
-                    Err(ReadError::Evicted { .. }) => continue,
-                    result => return result,
-                }
-            }
-            match self.remote().search(time, from..end, tolerance_ms).await? {
-                ControlFlow::Break(result) => return Ok(Some(result)),
-                ControlFlow::Continue(next) => from = next,
-            }
-        }
+    /// Returns the shard's access to object stores.
+    pub fn remote_tier(&self) -> &Rc<dyn RemoteTier> {
+        self.context
+            .remote_tier
+            .get()
+            .expect("the shard sets its stores before it opens a partition")
     }
 
-    /// Returns the largest timestamp in both tiers. Its record may not be readable.
-    pub fn max_timestamp(&self) -> Timestamp {
-        self.log.max_timestamp().max(self.remote().max_timestamp())
+    /// Returns the place in which the [`RemoteTier`] keeps its state for this partition.
+    pub fn remote_state(&self) -> &OnceCell<Box<dyn Any>> {
+        &self.remote
     }
 
-    /// Returns the start of the block that contains the record before `end`, or `None` at the log
-    /// start offset.
-    ///
-    /// # Errors
-    /// The disk or the store cannot be read.
-    #[boxed]
-    pub async fn block_start_before(&self, end: Offset) -> Result<Option<Offset>, ReadError> {
-        let Some(last) = end.0.checked_sub(1).map(Offset) else {
-            return Ok(None);
-        };
-        if !self.reads_remotely(last) {
-            match self.log.block_before(end).await {
-                Err(ReadError::Evicted { .. }) => {}
-                block => return Ok(block?.map(|it| it.base)),
-            }
-        }
-        self.remote().block_start(last).await
+    /// Makes all waiting readers read again.
+    pub fn wake_readers(&self) {
+        self.watchers.notify_all(self.id);
+        self.log.notify();
     }
 
     pub(super) fn source_end(&self) -> Option<Offset> {

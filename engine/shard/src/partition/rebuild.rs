@@ -74,7 +74,7 @@ impl Partition {
 
     /// Returns whether recovery has stopped at damage that another replica may still repair. The
     /// log's end is unknown until then.
-    pub(crate) fn is_completing(&self) -> bool {
+    pub fn is_completing(&self) -> bool {
         self.is_damaged() && self.should_rebuild()
     }
 

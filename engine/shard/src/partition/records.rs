@@ -41,7 +41,7 @@ use millrace_replication::Rejection;
 use millrace_runtime::blocking;
 
 use super::Partition;
-use super::delays::{check_delays, check_delivered_len};
+use super::delays::{DelayLimits, DelayValidator};
 use crate::budget::{MemoryBudget, Permit};
 use crate::clock;
 
@@ -62,7 +62,7 @@ const MAX_RETAINED_BYTES: usize = 4 << 20;
 
 /// Maximum number of invalid records listed in an error. Clients report the remaining records as
 /// failed because of them.
-pub(super) const MAX_LISTED_RECORDS: usize = 100;
+pub const MAX_LISTED_RECORDS: usize = 100;
 
 /// Number of compressed batches at the start of a connection that are all decompressed.
 const FIRST_BATCHES: u32 = 64;
@@ -192,10 +192,9 @@ impl Partition {
             return result.map(|()| None);
         }
         let requirements = self.requirements();
-        let limit = match requirements.max_delay_ms {
-            0 => FILTER_LIMIT,
-            _ => millrace_delays::MAX_BATCH_BYTES,
-        };
+        let limit = requirements
+            .delay_validator
+            .map_or(FILTER_LIMIT, DelayValidator::max_records_len);
         let inspect = {
             let batch = batch.clone();
             move || match requirements.inspect(&batch, validation, limit) {
@@ -282,6 +281,9 @@ impl Partition {
     fn requirements(&self) -> TopicRequirements {
         let mut requirements = TopicRequirements::from_settings(&self.log.settings());
         requirements.needs_key |= self.delays.as_ref().is_some_and(|it| it.needs_key.get());
+        if requirements.max_delay_ms > 0 {
+            requirements.delay_validator = self.context.delay_validator.get().copied();
+        }
         requirements
     }
 
@@ -328,6 +330,8 @@ struct TopicRequirements {
     needs_key: bool,
     /// `delivery.delay.max.ms`.
     max_delay_ms: u64,
+    /// Only a topic with delayed delivery has this.
+    delay_validator: Option<&'static dyn DelayValidator>,
     codec: CompressionType,
     levels: CompressionLevels,
 }
@@ -347,6 +351,7 @@ impl TopicRequirements {
             limits: settings.produce_limits(),
             needs_key: settings.cleanup_policy.compacts(),
             max_delay_ms: settings.delivery_delay_max_ms,
+            delay_validator: None,
             codec: settings.compression_type,
             levels: settings.compression_levels,
         }
@@ -404,14 +409,12 @@ impl TopicRequirements {
                     return Inspection::Rejected(BatchRejection { rejection, records });
                 }
             };
-            if self.max_delay_ms > 0
-                && let Err(rejected) = check_delays(&records, self.max_delay_ms).and_then(|()| {
-                    check_delivered_len(
-                        &records,
-                        batch.bytes().len(),
-                        self.limits.max_message_bytes,
-                    )
-                })
+            let limits = DelayLimits {
+                max_delay_ms: self.max_delay_ms,
+                max_message_bytes: self.limits.max_message_bytes,
+            };
+            if let Some(validator) = self.delay_validator
+                && let Err(rejected) = validator.check(&records, batch.bytes().len(), limits)
             {
                 return Inspection::Rejected(rejected);
             }

@@ -102,7 +102,7 @@ impl Partition {
     }
 
     /// Returns whether the log is damaged, has failed or is out of space.
-    pub(crate) fn has_problem(&self) -> bool {
+    pub fn has_problem(&self) -> bool {
         self.context.problems.has(self.id)
     }
 
@@ -162,7 +162,7 @@ impl Partition {
     /// Returns the memory of the unwritten batches to the budgets, and times out their requests.
     /// The batches stay in the log, so the directory must be [closed](super::Admission::Closed) until
     /// they are written.
-    pub(crate) fn release_unwritten(&self) {
+    pub fn release_unwritten(&self) {
         self.settle();
         self.memory.release_all();
         for acks in [Acks::All, Acks::Leader] {

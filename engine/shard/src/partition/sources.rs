@@ -28,10 +28,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const GAP_STEP_DIVISOR: u64 = 4;
 
 /// A source's response to a read. `INVALID_REQUEST` and empty gaps come from earlier releases.
-pub(crate) type CopyResponse = Pin<Box<dyn Future<Output = Result<CopyResult, Rejection>>>>;
+pub type CopyResponse = Pin<Box<dyn Future<Output = Result<CopyResult, Rejection>>>>;
 
 /// A shard's access to the replicas on other brokers.
-pub(crate) trait OtherReplicas {
+pub trait OtherReplicas {
     /// Lists the other replicas of a log, the leader and the complete ones first.
     fn of(&self, log: LogId) -> Vec<OtherReplica>;
 
@@ -56,26 +56,17 @@ pub(crate) trait OtherReplicas {
     fn accepts_loss(&self, log: LogId) -> bool;
 }
 
-/// Records that the leader of `epoch` may have lacked committed records of the epochs before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct EpochMark {
-    pub(crate) log: LogId,
-    pub(crate) epoch: LeaderEpoch,
-    /// The first of those epochs.
-    pub(crate) lacks_from: LeaderEpoch,
-}
-
 /// A replica on another broker.
-pub(crate) struct OtherReplica {
-    pub(crate) broker: BrokerId,
-    pub(crate) is_leader: bool,
+pub struct OtherReplica {
+    pub broker: BrokerId,
+    pub is_leader: bool,
     /// Whether it is in sync or eligible.
-    pub(crate) is_complete: bool,
-    pub(crate) is_online: bool,
+    pub is_complete: bool,
+    pub is_online: bool,
 }
 
 /// The sources of one attempt.
-pub(crate) struct Sources {
+pub struct Sources {
     replicas: Rc<dyn OtherReplicas>,
     log: LogId,
     outages: Rc<Outages>,
@@ -85,7 +76,7 @@ pub(crate) struct Sources {
     retries: RefCell<BTreeMap<BrokerId, u32>>,
     failures: RefCell<BTreeSet<(BrokerId, Failure)>>,
     /// The error of a bucket that may have the frames.
-    pub(crate) bucket_error: RefCell<Option<Rejection>>,
+    pub bucket_error: RefCell<Option<Rejection>>,
     /// Whether every other replica has responded that it has no intact copy of the same frame.
     pub(super) is_lost: Cell<bool>,
     /// Whether a read returned a gap after the failure of a source that a skip waits for.
@@ -108,7 +99,12 @@ impl ReplicaSource for Sources {
 }
 
 impl Sources {
-    pub(crate) fn new(replicas: Rc<dyn OtherReplicas>, log: LogId, outages: Rc<Outages>) -> Self {
+    /// Creates the sources of a log that has no partition yet.
+    pub fn for_opening(replicas: Rc<dyn OtherReplicas>, log: LogId) -> Self {
+        Self::new(replicas, log, Rc::default())
+    }
+
+    pub(super) fn new(replicas: Rc<dyn OtherReplicas>, log: LogId, outages: Rc<Outages>) -> Self {
         Self {
             replicas,
             log,

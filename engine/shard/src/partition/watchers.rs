@@ -57,7 +57,9 @@ impl Partition {
     /// Notifies `watcher` of the next change of the offsets that consumers see or of the
     /// partition's metadata, or when the partition is closed. Call it before reading.
     pub fn watch(&self, watcher: &Rc<dyn Watcher>) {
-        self.remote().poll_source();
+        if self.is_read_only() {
+            self.remote_tier().poll_source(self);
+        }
         self.update_read_state();
         let mut watchers = self.watchers.registered.borrow_mut();
         if watchers.len() == watchers.capacity() {

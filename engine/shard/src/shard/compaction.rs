@@ -31,7 +31,7 @@ use crate::{clock, tasks};
 
 /// Retry delay after a failed compaction. The cause, corruption or a failing device, is rarely
 /// transient, and every attempt reads the log.
-pub(super) const FAILURE_BACKOFF: Duration = Duration::from_secs(10 * 60);
+pub const FAILURE_BACKOFF: Duration = Duration::from_secs(10 * 60);
 
 /// Minimum size of the key table. A smaller one covers so little of a log per pass that compaction
 /// would never finish.
@@ -128,7 +128,7 @@ async fn compact_logs(shard: Rc<Shard>, directory: Rc<Directory>, permits: Memor
 }
 
 /// Returns the size of the key table for one pass on this shard.
-pub(super) fn key_memory(shard: &Shard) -> usize {
+pub fn key_memory(shard: &Shard) -> usize {
     let memory = shard
         .metadata
         .broker_setting("log.cleaner.dedupe.buffer.size");

@@ -21,10 +21,10 @@ use crate::planted::{Planted, is_planted};
 /// The probe file in the data directory. Its content is never read.
 const PROBE_FILE: &str = "disk-probe";
 
-pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+pub const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Writes in one probe while the disk is slow. A disk with a low IOPS limit passes a single write once its load is gone.
-pub(super) const WRITES_WHILE_SLOW: usize = 4;
+pub const WRITES_WHILE_SLOW: usize = 4;
 
 /// Runs on shard 0 until the broker shuts down.
 #[boxed]
@@ -64,7 +64,7 @@ async fn probe(shard: &Shard, disk: &ShardDisk) {
 }
 
 /// Durably writes one block to a probe file, which stays `open` if that succeeds.
-pub(super) async fn write<D: Disk>(
+pub async fn write<D: Disk>(
     disk: &D,
     path: &Path,
     open: &mut Option<D::File>,

@@ -7,7 +7,7 @@
 //! in the metadata take precedence.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,11 +15,8 @@ use std::time::Duration;
 use millrace_config::catalogue;
 use millrace_config::config::{Config, Unlimited, differences};
 use millrace_controller::{ControllerSettings, Rebalance};
-use millrace_groups::GroupOverrides;
-use millrace_groups::share::ShareSettings;
-use millrace_groups::streams::StreamsOverrides;
 use millrace_model::{BrokerId, ErrorCode, LogId, TopicSettings};
-use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, VoterSettings};
+use millrace_replication::cluster::{Cluster, NamedOwner, VoterSettings};
 use millrace_replication::{Override, Rejection};
 
 use super::Shard;
@@ -88,15 +85,6 @@ impl Shard {
         overridden
     }
 
-    /// Returns the effective settings of a share group, which need not exist.
-    pub fn share_settings(&self, group: &str) -> ShareSettings {
-        let cluster = self.metadata.cluster();
-        let overrides = cluster.named_configs(&NamedOwner::group(group)).iter();
-        self.config()
-            .share_settings()
-            .with(overrides.map(|entry| (&*entry.name, &*entry.value)))
-    }
-
     /// Applies `producer.id.expiration.ms`, which may also be set for this broker or for all while the cluster runs.
     pub(super) fn apply_producer_expiration(&self) {
         let cluster = self.metadata.cluster();
@@ -152,7 +140,8 @@ pub fn broker_setting<'a>(cluster: &'a Cluster, broker: BrokerId, name: &str) ->
     broker_value.or_else(|| find(cluster.named_configs(&NamedOwner::all_brokers()), name))
 }
 
-fn find<'a>(settings: &'a [Override], name: &str) -> Option<&'a str> {
+/// Returns the value of a setting.
+pub fn find<'a>(settings: &'a [Override], name: &str) -> Option<&'a str> {
     let found = settings.iter().find(|entry| entry.name == name);
     found.map(|entry| entry.value.as_str())
 }
@@ -200,28 +189,6 @@ pub fn check_deletion(config: &Config) -> Result<(), Rejection> {
         }
         _ => Ok(()),
     }
-}
-
-/// Returns the per-group setting overrides.
-pub fn group_overrides(cluster: &Cluster) -> BTreeMap<String, GroupOverrides> {
-    let groups = cluster.named_owners();
-    let groups = groups.filter(|owner| owner.kind == NamedKind::Group);
-    let settings_of = |owner: &NamedOwner| {
-        let settings = cluster.named_configs(owner);
-        let number = |name| find(settings, name)?.parse().ok();
-        GroupOverrides {
-            streams: StreamsOverrides::read(number),
-            session_timeout_ms: number("consumer.session.timeout.ms"),
-            heartbeat_interval_ms: number("consumer.heartbeat.interval.ms"),
-            share: settings
-                .iter()
-                .map(|it| (it.name.clone(), it.value.clone()))
-                .collect(),
-        }
-    };
-    groups
-        .map(|owner| (owner.name.clone(), settings_of(owner)))
-        .collect()
 }
 
 /// Returns the catch-up rates for throttled replicas of the partitions that this broker leads.

@@ -12,11 +12,14 @@ use crate::partition::{Directory, Partition, PartitionLog};
 use crate::shard::Shard;
 use crate::tasks;
 
+/// The released logger name of this module.
+const LOGGER: &str = "millrace_engine::shard::recovery::high_watermarks";
+
 /// One write covers the partitions that lose a replica within this time.
 const STORE_DELAY: Duration = Duration::from_millis(50);
 
 /// Loads a directory's high watermarks, unless they are loaded.
-pub(in crate::shard) async fn load(shard: &Shard, directory: &Directory) {
+pub(super) async fn load(shard: &Shard, directory: &Directory) {
     if directory.high_watermarks.borrow().is_none() {
         let loaded = directory
             .storage()
@@ -27,7 +30,7 @@ pub(in crate::shard) async fn load(shard: &Shard, directory: &Directory) {
 }
 
 /// Forgets a removed log. A restored topic has the same ID, and begins with empty logs.
-pub(in crate::shard) async fn forget(shard: &Shard, directory: &Directory, log: LogId) {
+pub(super) async fn forget(shard: &Shard, directory: &Directory, log: LogId) {
     load(shard, directory).await;
     set(directory, log, StoredHighWatermark::default());
 }
@@ -44,7 +47,7 @@ fn set(directory: &Directory, log: LogId, entry: StoredHighWatermark) {
 
 /// Reports the records that an only replica lacks at its end, and continues after them. A tiered
 /// log must have been compared with its bucket.
-pub(in crate::shard) async fn check_end(
+pub(super) async fn check_end(
     directory: &Directory,
     name: &str,
     log: &PartitionLog,
@@ -56,7 +59,8 @@ pub(in crate::shard) async fn check_end(
     if from >= end || log.is_latched() {
         return Ok(());
     }
-    millrace_log::error!(
+    millrace_log::tracing::error!(
+        target: LOGGER,
         partition = name,
         from = from.0,
         to = end.0 - 1,
@@ -71,7 +75,7 @@ pub(in crate::shard) async fn check_end(
 }
 
 /// Stores the high watermarks of all directories in the background.
-pub(in crate::shard) fn store_all(shard: &Rc<Shard>) {
+pub(super) fn store_all(shard: &Rc<Shard>) {
     for directory in shard
         .directories()
         .online()
@@ -84,7 +88,7 @@ pub(in crate::shard) fn store_all(shard: &Rc<Shard>) {
 
 /// Stores the high watermarks soon if a partition has too few in-sync replicas. Until it has enough
 /// again, a restarted replica can serve only the records below its stored one.
-pub(in crate::shard) fn store_if_below_min_in_sync(shard: &Rc<Shard>, log: LogId) {
+pub(super) fn store_if_below_min_in_sync(shard: &Rc<Shard>, log: LogId) {
     let Some(partition) = shard.open_partition(log) else {
         return;
     };
@@ -105,7 +109,7 @@ pub(in crate::shard) fn store_if_below_min_in_sync(shard: &Rc<Shard>, log: LogId
 }
 
 /// Stores a directory's high watermarks if they have changed.
-pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
+pub(super) async fn store(shard: &Shard, directory: &Directory) {
     // A write in progress may have older ones.
     while directory.is_storing.get() && !directory.is_stalled() {
         sleep(STORE_DELAY).await;
@@ -147,7 +151,7 @@ pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
             .await
         {
             changed.set(true);
-            millrace_log::warn!(%error, "cannot store the high watermarks");
+            millrace_log::tracing::warn!(target: LOGGER, %error, "cannot store the high watermarks");
         }
     }
     directory.is_storing.set(false);

@@ -30,13 +30,10 @@ use super::mesh::{MeshEndpoint, Message};
 use super::partitions::Partitions;
 use super::producer_ids::ProducerIds;
 use super::quotas::{Accounts, ShardQuotas};
-use super::recovery::Candidates;
-use super::recovery::scrubber::{self, Scrubber};
 use super::recovery_limiter::RecoveryLimiter;
 use super::services::Services;
 use super::shutdown::ShutdownState;
-use super::tiering::TieringState;
-use super::tiering::stores::Stores;
+use super::storage_services::StorageServices;
 use super::{MetadataImage, Shard, compaction, inbox, journal, maintenance};
 use crate::audit::{Audit, AuditFile};
 use crate::clock::{BrokerClock, ShardClock};
@@ -87,7 +84,7 @@ pub struct ShardParts {
     pub published: Arc<Published>,
     pub controller: ControllerClient,
     pub services: Services,
-    pub stores: Stores,
+    pub storage_services: StorageServices,
 }
 
 fn limits(config: &Config, shards: u64) -> StorageLimits {
@@ -181,17 +178,14 @@ impl Shard {
             metrics,
             spinner,
             services: parts.services,
-            tiering: TieringState::new(parts.stores),
+            storage_services: parts.storage_services,
             peers,
             endpoints: ClientEndpoints::new(parts.certificates),
             shutdown: ShutdownState::default(),
             maintenance: MaintenanceSchedule::default(),
-            moves: super::moves::Moves::default(),
             closed_sizes: super::load::ClosedSizes::default(),
             is_reporting_cordons: false.into(),
             deleted_logs: DeletedLogs::default(),
-            candidates: Candidates::default(),
-            scrubber: Scrubber::default(),
             is_releasing_spares: false.into(),
             task_watch: parts.task_watch,
             pause_timer: super::pause_timer::PauseTimer::default(),
@@ -225,7 +219,7 @@ impl Shard {
     pub fn start_maintenance(self: &Rc<Self>) {
         self.watch_clock();
         self.announce_all_companions();
-        self.tiering().resume_leader_recoveries();
+        self.storage_services.tiering.start(self);
         let open = maintenance::maintain_open_logs(Rc::clone(self));
         tasks::background(named(Work::Retention, open));
         for directory in self.directories().online() {
@@ -247,9 +241,9 @@ impl Shard {
             let destaging = journal::destage(Rc::clone(self), Rc::clone(directory));
             self.spawn(named(Work::WriteJournal, destaging));
         }
-        tasks::background(scrubber::run(Rc::clone(self)));
+        self.storage_services.recovery.start(self);
         self.apply_cordons();
-        self.directories().watch();
+        self.storage_services.directories.start(self);
         if self.task_watch.pauses().has_watchdog {
             tasks::foreground(super::pause_timer::run(Rc::clone(self)));
         }
@@ -323,10 +317,10 @@ impl Shard {
             }
         };
         let open = self.partitions.all_open().into_iter();
-        let open = open.filter(|it| !it.directory().is_stalled.get());
+        let open = open.filter(|it| !it.directory().is_stalled());
         crate::join::all(open.map(&checkpoint), CONCURRENT_CHECKPOINTS).await;
         for directory in self.directories().online() {
-            super::recovery::high_watermarks::store(self, directory).await;
+            super::high_watermarks::store(self, directory).await;
         }
         if self.id() == ShardId(0) {
             self.store_clock().await;

@@ -79,7 +79,7 @@ impl Shard {
         ))
     }
 
-    pub(super) fn directory_loads(&self) -> Vec<DirectoryLoad> {
+    pub fn directory_loads(&self) -> Vec<DirectoryLoad> {
         let states = self.directories().iter().map(|it| it.state());
         let loads = states
             .filter(|it| it.accepts_replicas())
@@ -112,7 +112,7 @@ async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Reject
             {
                 *size
             }
-            _ if is_closed && directory.is_online() && directory.is_stalled.get() => {
+            _ if is_closed && directory.is_online() && directory.is_stalled() => {
                 return Err(unreadable("its disk is stalled"));
             }
             _ => (shard.disk_bytes(log).await.map_err(unreadable)?, now),

@@ -56,7 +56,7 @@ const RESUME_FREE_BYTES: u64 = 4 << 20;
 
 /// The maintenance work that is due on a shard.
 #[derive(Default)]
-pub(super) struct MaintenanceSchedule {
+pub struct MaintenanceSchedule {
     /// The deadlines of the open logs.
     deadlines: Deadlines,
     /// Requests for a full round.
@@ -66,12 +66,12 @@ pub(super) struct MaintenanceSchedule {
 
 impl MaintenanceSchedule {
     /// Schedules a check of a log at `deadline`, unless an earlier one is scheduled.
-    pub(super) fn record_deadline(&self, log: LogId, deadline: Timestamp) {
+    pub fn record_deadline(&self, log: LogId, deadline: Timestamp) {
         self.deadlines.record(log, deadline);
     }
 
     /// Requests a full round, and waits until it has ended.
-    pub(super) async fn run_round(&self) {
+    pub async fn run_round(&self) {
         self.rounds.run_round().await;
     }
 
@@ -166,7 +166,7 @@ async fn maintain_unless_stalled(shard: &Rc<Shard>, partition: &Rc<Partition>, i
     }
     let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
     let work = Box::pin(async move { maintain_if_due(&owner, &owned, is_round).await });
-    if partition.directory().is_stalled.get()
+    if partition.directory().is_stalled()
         || shard
             .directories()
             .unless_stalled(partition, work)
@@ -184,7 +184,8 @@ async fn maintain_unless_stalled(shard: &Rc<Shard>, partition: &Rc<Partition>, i
 async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
     let log = partition.log();
     let space = || partition.directory().state().space();
-    shard.uploads().start(partition);
+    let tiering = &shard.storage_services.tiering;
+    tiering.start_uploads(shard, partition);
     let deadline = log.next_deadline();
     let was_full = log.is_out_of_space();
     let needs_space = || {
@@ -220,7 +221,7 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
         partition.queue_if_journaled();
     }
     partition.repair_if_damaged();
-    shard.uploads().start_verification(partition);
+    tiering.start_verification(shard, partition);
     shard.maintenance.compactions.schedule_if_due(partition);
     let now = clock::timestamp();
     let check = Timestamp(now.0.saturating_add(SPACE_CHECK_INTERVAL_MS));
@@ -239,7 +240,8 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
 /// Applies retention to one log.
 async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
     let (log, now) = (partition.log(), clock::timestamp());
-    let maintained = match log.settings().tiers() && shard.uploads().evicts_early(partition.id()) {
+    let tiering = &shard.storage_services.tiering;
+    let maintained = match log.settings().tiers() && tiering.evicts_early(shard, partition.id()) {
         true => partition.settle_during(log.evict_uploaded(now)).await,
         false => partition.settle_during(log.maintain(now)).await,
     };
@@ -305,7 +307,8 @@ pub(super) async fn maintain_unopened_logs(shard: Rc<Shard>, directory: Rc<Direc
             let Ok(settings) = shard.metadata.settings(id) else {
                 continue;
             };
-            let evicts_early = settings.tiers() && shard.uploads().evicts_early(id);
+            let evicts_early =
+                settings.tiers() && shard.storage_services.tiering.evicts_early(&shard, id);
             let is_known = |closed: &ClosedLogSchedule| {
                 closed.is_pending(shard.clock.expiry())
                     && Rc::ptr_eq(&closed.settings, &settings)
@@ -332,7 +335,7 @@ pub(super) async fn maintain_unopened_logs(shard: Rc<Shard>, directory: Rc<Direc
 /// Creates or renews the reserve of a directory, if this broker has a store.
 async fn reserve_for_eviction(shard: &Rc<Shard>, directory: &Rc<Directory>) {
     if shard.id() == ShardId(0)
-        && shard.tiering().bucket().is_some()
+        && shard.storage_services.tiering.has_bucket()
         && directory
             .state()
             .space()
@@ -375,7 +378,7 @@ impl ClosedLogSchedule {
 }
 
 /// Opens a log to apply retention. Returns the expiry time at which it is next due.
-pub(super) async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
+pub async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
     let latest_check = Timestamp(
         shard
             .clock
@@ -387,9 +390,10 @@ pub(super) async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp
     let Ok(partition) = shard.replica(id).await else {
         return shard.clock.expiry();
     };
-    shard.uploads().start(&partition);
+    let tiering = &shard.storage_services.tiering;
+    tiering.start_uploads(shard, &partition);
     maintain(shard, &partition).await;
-    let uploads = shard.uploads().next_due(&partition);
+    let uploads = tiering.next_due(shard, &partition);
     let has_uploads = uploads.is_some_and(|due| due <= shard.clock.expiry());
     let due = partition
         .log()
@@ -448,7 +452,7 @@ pub(super) async fn record_history(shard: Rc<Shard>) {
         let remaining_ms = end_ms.saturating_sub(clock::system_ms());
         sleep(Duration::from_millis(remaining_ms.min(STEP_MS))).await;
         latencies.close_step();
-        super::recovery::high_watermarks::store_all(&shard);
+        super::high_watermarks::store_all(&shard);
         for service in shard.services.iter() {
             service.step_ended(&shard, end_ms);
         }

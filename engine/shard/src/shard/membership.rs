@@ -10,7 +10,7 @@ use super::presence::Presence;
 use crate::notice::{Signal, SignalWaiter};
 
 /// This broker's registration and health, and the brokers that have recently failed.
-pub(super) struct Membership {
+pub struct Membership {
     broker_epoch: Cell<Option<BrokerEpoch>>,
     /// Raised when the broker first becomes active in its cluster. Until then, its image may be
     /// stale.
@@ -49,11 +49,11 @@ impl Membership {
     }
 
     /// Returns the current broker epoch, once the broker is registered.
-    pub(super) fn broker_epoch(&self) -> Option<BrokerEpoch> {
+    pub fn broker_epoch(&self) -> Option<BrokerEpoch> {
         self.broker_epoch.get()
     }
 
-    pub(super) fn is_registered(&self) -> bool {
+    pub fn is_registered(&self) -> bool {
         self.broker_epoch.get().is_some()
     }
 

@@ -15,14 +15,14 @@ use millrace_model::{
 };
 use millrace_replication::cluster::{
     BrokerState, Changed, Cluster, ClusterTopic, ConfigOwner, FORMER_FOUNDINGS_SETTING,
-    FOUNDING_SETTING, LONG_FRAMES, NamedKind, Partition,
+    FOUNDING_SETTING, LONG_FRAMES, LeaderRecovery, NamedKind, Partition,
 };
 use millrace_replication::{Override, Rejection};
 use millrace_runtime::sleep;
 
 use super::dynamic;
-use super::tiering::leader_recovery::check_recovered;
 use crate::notice::Notify;
+use crate::planted::{Planted, is_planted};
 
 /// How long producers wait for a leadership handover to this broker. A handover takes about 50 ms.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -99,7 +99,7 @@ impl MetadataImage {
     }
 
     /// Returns a dynamic broker setting: the per-broker value, or else the cluster-wide one.
-    pub(crate) fn broker_setting<T: FromStr>(&self, name: &str) -> Option<T> {
+    pub fn broker_setting<T: FromStr>(&self, name: &str) -> Option<T> {
         let cluster = self.cluster.borrow();
         dynamic::broker_setting(&cluster, self.broker, name)?
             .parse()
@@ -283,6 +283,24 @@ fn find(cluster: &Cluster, log: LogId) -> Result<(&ClusterTopic, &Partition), Re
         Rejection::new(ErrorCode::UnknownTopicOrPartition, message)
     };
     Ok((topic, topic.partition_of(log).ok_or_else(missing)?))
+}
+
+/// Returns whether a partition must not be served until its leader has recovered.
+pub fn needs_recovery(topic: &ClusterTopic, state: &Partition) -> bool {
+    state.recovery == LeaderRecovery::Recovering
+        && topic.is_tiered()
+        && !is_planted(Planted::UncleanLeaderSkipsClaim)
+}
+
+/// Rejects a request for a partition whose leader has not recovered.
+fn check_recovered(topic: &ClusterTopic, state: &Partition) -> Result<(), Rejection> {
+    match needs_recovery(topic, state) {
+        true => {
+            let message = "the partition's leader is recovering its log from the remote store";
+            Err(Rejection::new(ErrorCode::NotLeaderOrFollower, message))
+        }
+        false => Ok(()),
+    }
 }
 
 fn check_writable(topic: &ClusterTopic) -> Result<(), Rejection> {

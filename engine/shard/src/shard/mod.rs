@@ -9,7 +9,7 @@ mod budgets;
 mod calls;
 pub mod certificates;
 mod clock_watch;
-mod compaction;
+pub mod compaction;
 mod companions;
 pub mod condition;
 pub mod cordon;
@@ -20,6 +20,7 @@ pub mod dynamic;
 pub mod endpoints;
 pub mod exchange;
 mod features;
+mod high_watermarks;
 mod in_sync_changes;
 mod inbox;
 mod info;
@@ -32,7 +33,6 @@ mod maintenance;
 mod membership;
 pub mod mesh;
 mod metadata;
-pub mod moves;
 mod opening;
 pub mod pace;
 mod partitions;
@@ -41,7 +41,6 @@ pub mod port;
 pub mod presence;
 mod producer_ids;
 pub mod quotas;
-pub mod recovery;
 mod recovery_limiter;
 mod relay;
 mod replica_streams;
@@ -52,7 +51,7 @@ pub mod services;
 mod shutdown;
 mod snapshot;
 mod spare_files;
-pub mod tiering;
+pub mod storage_services;
 
 use std::cell::{Cell, OnceCell};
 use std::future::Future;
@@ -98,15 +97,16 @@ use quotas::ShardQuotas;
 use recovery_limiter::RecoveryLimiter;
 use services::Services;
 use shutdown::ShutdownState;
-use tiering::{Tiering, TieringState, Uploads};
+use storage_services::StorageServices;
 
 pub use clock_watch::restore_clock;
-pub use directories::{Directories, DirectoryPlan};
+pub use directories::Directories;
 pub use dynamic::{apply_catch_up_limits, controller_settings};
 pub use lifecycle::{ShardParts, storage};
+pub use maintenance::maintain_unopened;
 pub use metadata::{
-    MetadataImage, check_changes, default_replication, max_batch_len, overrides, partition_count,
-    settings_of as topic_settings_of,
+    MetadataImage, check_changes, default_replication, max_batch_len, needs_recovery, overrides,
+    partition_count, settings_of as topic_settings_of,
 };
 pub use rounds::ShardRegistry;
 
@@ -140,17 +140,14 @@ pub struct Shard {
     /// Keeps the executor awake when an event is expected soon.
     spinner: Spinner,
     services: Services,
-    tiering: TieringState,
+    storage_services: StorageServices,
     /// The connections to other brokers. `None` for a standalone broker.
     peers: Option<Peers>,
     endpoints: ClientEndpoints,
     shutdown: ShutdownState,
     maintenance: MaintenanceSchedule,
     deleted_logs: DeletedLogs,
-    candidates: recovery::Candidates,
-    scrubber: recovery::scrubber::Scrubber,
     is_releasing_spares: Cell<bool>,
-    moves: moves::Moves,
     closed_sizes: load::ClosedSizes,
     is_reporting_cordons: Cell<bool>,
     task_watch: Arc<TaskWatch>,
@@ -202,12 +199,27 @@ impl Shard {
         Directories::new(self)
     }
 
-    pub fn tiering(&self) -> Tiering<'_> {
-        Tiering::new(self)
+    /// Returns the table of the open partitions.
+    pub fn partitions(&self) -> &Partitions {
+        &self.partitions
     }
 
-    pub fn uploads(&self) -> Uploads<'_> {
-        Uploads::new(self)
+    pub fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    pub fn maintenance(&self) -> &MaintenanceSchedule {
+        &self.maintenance
+    }
+
+    /// Resolves when the configuration is reloaded after this call.
+    pub fn config_changed(&self) -> impl Future<Output = ()> {
+        self.config.changed()
+    }
+
+    /// Returns the logs that are kept although the metadata does not explain them.
+    pub fn unexplained_logs(&self) -> Vec<LogId> {
+        self.deleted_logs.unexplained()
     }
 
     /// Returns the tracker of suspected and recently fenced brokers.
@@ -366,7 +378,8 @@ impl Shard {
         });
     }
 
-    fn to_rc(&self) -> Rc<Self> {
+    /// Returns an owned reference, for a task.
+    pub fn to_rc(&self) -> Rc<Self> {
         self.weak_self
             .upgrade()
             .expect("a borrowed shard has an owner")

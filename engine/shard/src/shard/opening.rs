@@ -18,10 +18,8 @@ use millrace_storage::{OpenError, RecoveryReport, ReplicaCount};
 use super::access::affects_access;
 use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::affects_quotas;
-use super::recovery::{
-    Candidates, high_watermarks, repair_only_replica, unverified_epochs, warnings,
-};
-use super::{Shard, dynamic, partition_count};
+use super::storage_services::StoreHead;
+use super::{Shard, dynamic, high_watermarks, partition_count};
 use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::FindPartition;
@@ -116,7 +114,7 @@ impl Shard {
                 None => match self
                     .directories()
                     .of(log)
-                    .filter(|it| it.is_online() && !it.is_stalled.get())
+                    .filter(|it| it.is_online() && !it.is_stalled())
                 {
                     Some(directory) => directory.storage().closed_log_bytes(log).await?,
                     None => 0,
@@ -132,7 +130,7 @@ impl Shard {
         let is_tiered = || self.metadata.settings(id).is_ok_and(|it| it.tiers());
         match (self.partitions.open(id), self.directories().of(id)) {
             (Some(partition), _) if is_tiered() => partition.log().tier().bytes,
-            (None, Some(directory)) if is_tiered() && !directory.is_stalled.get() => directory
+            (None, Some(directory)) if is_tiered() && !directory.is_stalled() => directory
                 .storage()
                 .closed_remote_bytes(id)
                 .await
@@ -174,7 +172,7 @@ impl Shard {
             ));
         }
         if is_new_epoch {
-            Candidates::register(self);
+            self.storage_services.recovery.broker_registered(self);
         }
         self.apply_cordons();
         self.record_joined();
@@ -182,12 +180,12 @@ impl Shard {
         for change in &published.changes {
             match change {
                 Changed::TopicDeleted { id, partitions, .. } => {
-                    self.tiering().forget_descriptor(*id);
+                    self.storage_services.tiering.topic_deleted(self, *id);
                     deleted.extend(self.owned_logs_of(*id, *partitions, before.companions(*id)));
                 }
                 Changed::TopicConfigs(id) => {
                     self.apply_settings(Some(*id));
-                    self.tiering().recover_leaders(*id);
+                    self.storage_services.tiering.topic_configured(self, *id);
                 }
                 Changed::BrokerConfigs(None) => self.apply_settings(None),
                 // Per-broker entries record disk faults.
@@ -205,7 +203,7 @@ impl Shard {
                 Changed::Partition { log, .. } => {
                     self.partition_changed(*log);
                     high_watermarks::store_if_below_min_in_sync(self, *log);
-                    unverified_epochs::mark_if_unclean(self, *log);
+                    self.storage_services.recovery.partition_changed(self, *log);
                 }
                 Changed::Broker(_) | Changed::BrokerUnregistered(_) => brokers_changed = true,
                 Changed::Cluster
@@ -251,7 +249,7 @@ impl Shard {
     }
 
     /// Returns this shard's partitions of a topic, and their companion logs.
-    pub(super) fn own_logs(&self, topic: &ClusterTopic) -> impl Iterator<Item = LogId> {
+    pub fn own_logs(&self, topic: &ClusterTopic) -> impl Iterator<Item = LogId> {
         self.owned_logs_of(topic.id, partition_count(topic), topic.companions)
     }
 
@@ -333,12 +331,16 @@ fn log_settings(settings: Rc<TopicSettings>, id: LogId) -> Rc<TopicSettings> {
 }
 
 async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
-    shard.moves.placement_settled(id).await;
+    shard.directories().placement_settled(id).await;
     let directory = match shard.directories().place(id).await {
         Ok(directory) => directory,
         Err(rejection) => return finish_opening(shard, id, Err(rejection)).await,
     };
-    let head = shard.uploads().head_for_opening(id).await;
+    let head = shard
+        .storage_services
+        .tiering
+        .head_for_opening(&shard, id)
+        .await;
     let permit = shard.recovery_limiter.acquire(directory.index()).await;
     // Boxed after the wait, so that a queued opening takes little memory.
     let result = Box::pin(recover(&shard, directory, id, settings, head, permit)).await;
@@ -350,9 +352,10 @@ async fn recover(
     directory: Rc<Directory>,
     id: LogId,
     settings: Rc<TopicSettings>,
-    head: Option<Box<millrace_tier::Head>>,
+    head: Option<StoreHead>,
     permit: Permit,
 ) -> Result<Rc<Partition>, Rejection> {
+    let services = &shard.storage_services;
     shard.prepare_layout(id).await?;
     // Without its disk, the log would be created empty below the mount point.
     shard.directories().check_mounted(&directory).await?;
@@ -404,16 +407,19 @@ async fn recover(
             result => break result,
         }
     };
-    shard
-        .directories()
-        .record_opening(id, result.as_ref().err());
+    services
+        .directories
+        .record_opening(shard, id, result.as_ref().err());
     match result {
         Ok((log, report)) => {
             let name = partition_name(&shard.metadata.name(id.topic), id);
             log.set_name(&name);
             log_recovery_report(&name, &report);
             if log.has_damage() && is_only_replica() {
-                Box::pin(repair_only_replica(shard, &name, &log)).await?;
+                services
+                    .recovery
+                    .repair_only_replica(shard, &name, &log)
+                    .await?;
             }
             shard.directories().check_mounted(&directory).await?;
             shard.keep_after_removal(&directory, id).await?;
@@ -426,14 +432,14 @@ async fn recover(
             }
             // A slow store must not delay the opening of other logs.
             drop(permit);
-            shard
-                .uploads()
-                .continue_from_store(&partition, head)
+            services
+                .tiering
+                .continue_from_store(shard, &partition, head)
                 .await?;
             // Skipped offsets would hide the records that leader recovery finds in the store.
             if is_only_replica()
                 && partition.tier().comparison() == Comparison::Matches
-                && !shard.tiering().must_recover(id)
+                && !services.tiering.must_recover(shard, id)
             {
                 Box::pin(high_watermarks::check_end(
                     &partition.directory(),
@@ -444,7 +450,7 @@ async fn recover(
             }
             shard.assign(&partition);
             partition.record_problem();
-            warnings::record_opening(shard, &partition);
+            services.recovery.partition_opened(shard, &partition);
             partition.queue_if_journaled();
             Ok(partition)
         }

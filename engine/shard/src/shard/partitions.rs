@@ -18,7 +18,7 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The open, opening and failed partitions of a shard.
 #[derive(Default)]
-pub(super) struct Partitions {
+pub struct Partitions {
     slots: RefCell<HashMap<LogId, Slot>>,
     /// Removed partitions that are still referenced by a user or an opening task.
     removing: RefCell<HashSet<LogId>>,
@@ -100,7 +100,7 @@ impl Partitions {
     }
 
     /// Makes the callers of [`Self::opened_or_removed`] check their condition again.
-    pub(super) fn wake_waiters(&self) {
+    pub fn wake_waiters(&self) {
         self.waiters.borrow().values().for_each(|it| it.notify());
     }
 
@@ -119,7 +119,7 @@ impl Partitions {
     }
 
     /// Returns whether the last opening of a partition failed.
-    pub(super) fn has_failed(&self, id: LogId) -> bool {
+    pub fn has_failed(&self, id: LogId) -> bool {
         matches!(self.slots.borrow().get(&id), Some(Slot::Failed(..)))
     }
 
@@ -150,7 +150,7 @@ impl Partitions {
     }
 
     /// Returns whether the partition's log is open, being opened or being removed.
-    pub(super) fn is_in_use(&self, id: LogId) -> bool {
+    pub fn is_in_use(&self, id: LogId) -> bool {
         self.removing.borrow().contains(&id)
             || matches!(
                 self.slots.borrow().get(&id),
@@ -161,7 +161,7 @@ impl Partitions {
     /// Removes the partitions in `removed`, ends their users with `reason`, and returns those that were
     /// open. A task that is opening one learns of this from [`Partitions::finish_opening`] and removes its
     /// files; it cannot be reopened before that.
-    pub(super) fn remove(
+    pub fn remove(
         &self,
         removed: impl IntoIterator<Item = LogId>,
         reason: ErrorCode,
@@ -189,13 +189,13 @@ impl Partitions {
     }
 
     /// Records that a removed partition has no more users and its files are gone.
-    pub(super) fn finish_removal(&self, id: LogId) {
+    pub fn finish_removal(&self, id: LogId) {
         self.removing.borrow_mut().remove(&id);
         self.wake_waiters_of(id);
     }
 
     /// Closes a partition if it is unused. Returns whether it was closed.
-    pub(super) fn close_unused(&self, partition: &Rc<Partition>) -> bool {
+    pub fn close_unused(&self, partition: &Rc<Partition>) -> bool {
         let id = partition.id();
         // The two references are the slot's and the caller's. A replicated partition stays open,
         // because other brokers may connect at any time.

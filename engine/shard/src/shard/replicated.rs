@@ -13,7 +13,6 @@ use millrace_replication::partition::ReplicaSettings;
 
 use super::Shard;
 use super::opening::remove;
-use super::recovery::{PeerReplicas, later_epochs};
 use super::replica_streams::{PeerStream, StreamEnds};
 use crate::partition::replicas::{Link, ReplicaContext, ReplicaContextParts, image};
 use crate::partition::{Partition, partition_name};
@@ -26,10 +25,14 @@ impl Shard {
     pub fn replicas(self: &Rc<Self>) -> &Rc<ReplicaContext> {
         self.replicas.get_or_init(|| {
             let context = ReplicaContext::new(self.replica_context_parts());
-            context.remote.connect(Rc::downgrade(self));
+            let services = &self.storage_services;
+            context
+                .remote_tier
+                .get_or_init(|| services.tiering.remote_tier(self));
+            context.delay_validator.get_or_init(|| services.delays);
             context
                 .other_replicas
-                .get_or_init(|| Rc::new(PeerReplicas(Rc::downgrade(self))));
+                .get_or_init(|| services.recovery.other_replicas(self));
             if let Some(peers) = self.peers.clone() {
                 let shard = Rc::downgrade(self);
                 context.set_link(PeerLink { peers, shard });
@@ -72,7 +75,7 @@ impl Shard {
                 let shard = shard.clone();
                 move |log| {
                     if let Some(shard) = shard.upgrade() {
-                        shard.directories().withdraw(log);
+                        shard.storage_services.directories.withdraw(&shard, log);
                     }
                 }
             }),
@@ -104,9 +107,9 @@ impl Shard {
         };
         let broker_statuses = image::broker_statuses(&cluster, partition.id(), state);
         partition.set_companions(cluster.companions(partition.id().topic));
-        self.candidates.assign(self.broker(), partition, state);
-        if later_epochs::check_own_log(self, partition, state)
-            || self.tiering().must_recover(partition.id())
+        let services = &self.storage_services;
+        if !services.recovery.prepare_assignment(self, partition, state)
+            || services.tiering.must_recover(self, partition.id())
         {
             // The role begins with the change that skips the epochs or clears the mark.
             let mut state = state.clone();
@@ -141,7 +144,7 @@ impl Shard {
 
     /// Handles a partition that is new to this broker, or whose leader, replicas or in-sync set
     /// changed.
-    pub(super) fn partition_changed(self: &Rc<Self>, log: LogId) {
+    pub fn partition_changed(self: &Rc<Self>, log: LogId) {
         if !self.owns(log) {
             return;
         }
@@ -203,7 +206,7 @@ impl Shard {
     /// Opens a partition if it is replicated or needs leader recovery. A failed opening is retried
     /// after a delay.
     pub(super) fn open_if_replicated(self: &Rc<Self>, log: LogId) {
-        self.tiering().recover_leader(log);
+        self.storage_services.tiering.recover_leader(self, log);
         let is_replicated = {
             let cluster = self.metadata.cluster();
             let partition = cluster.partition_of(log);

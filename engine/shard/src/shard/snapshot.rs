@@ -12,8 +12,8 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::ClusterTopic;
 use millrace_storage::JournalStats;
 
+use super::Shard;
 use super::services::{BlockedClients, UnavailablePartition};
-use super::{Shard, recovery};
 use crate::clock;
 use crate::metrics::{Counter, Gauge, SchedulerStats, ShardMetrics, ShardSnapshot, thread_time};
 use crate::partition::BlockingTransaction;
@@ -117,15 +117,8 @@ impl Shard {
 
     /// Returns the partitions that this shard leads but cannot serve, although their logs work.
     pub fn blocked(&self) -> Vec<UnavailablePartition> {
-        let mut waiting = recovery::waiting_leaders(self);
-        if let Some(context) = self.replicas.get() {
-            for (log, (since, error)) in &*context.failed_recoveries.borrow() {
-                let message = format!(
-                    "it is unavailable until its leader has read its state from the object store: {error}; repair the store or restore the object"
-                );
-                waiting.push((*log, *since, message));
-            }
-        }
+        let mut waiting = self.storage_services.recovery.waiting_leaders();
+        waiting.extend(self.storage_services.tiering.waiting_leaders());
         let waiting = waiting
             .into_iter()
             .map(|(log, since, message)| UnavailablePartition {

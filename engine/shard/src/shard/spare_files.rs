@@ -26,7 +26,7 @@ async fn release(shard: Rc<Shard>) {
         return;
     }
     for partition in shard.open_partitions() {
-        if !partition.directory().is_stalled.get() {
+        if !partition.directory().is_stalled() {
             partition.log().release_spares().await;
         }
     }

@@ -32,10 +32,10 @@ use millrace_model::{
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{Changed, NamedKind};
 use millrace_runtime::across;
+use millrace_services::group_settings::group_overrides;
 use millrace_shard::metrics::{Counter, Event, SourceRef};
 use millrace_shard::partition::PartitionLog;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::dynamic::group_overrides;
 use millrace_storage::Guard;
 
 use super::coordinator::Coordinator;

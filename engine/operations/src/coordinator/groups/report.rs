@@ -8,6 +8,7 @@ use futures_lite::future::or;
 use millrace_latency::sample::GroupSample;
 use millrace_macros::boxed;
 use millrace_runtime::collections::HashMap;
+use millrace_services::TieredPartition;
 use millrace_shard::metrics::{GroupProgress, GroupsInState, GroupsReport};
 use millrace_shard::shard::{Shard, partition_count};
 use std::collections::BTreeMap;

@@ -12,7 +12,8 @@ use std::rc::Rc;
 
 use millrace_model::{Companion, LogId, Offset, PartitionId, ShardId, TopicId};
 use millrace_security::rules::Resource;
-use millrace_shard::partition::Access;
+use millrace_services::TieredPartition;
+use millrace_services::remote::Access;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
 use serde::{Deserialize, Serialize};

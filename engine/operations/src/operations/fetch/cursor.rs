@@ -6,8 +6,10 @@ use std::time::Instant;
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, FRAME_HEADER_LEN, LeaderEpoch, Offset};
 use millrace_replication::Rejection;
+use millrace_services::TieredPartition;
+use millrace_services::remote::RecordLocation;
 use millrace_shard::pages::Run;
-use millrace_shard::partition::{Partition, RecordLocation, high_watermark_unknown};
+use millrace_shard::partition::{Partition, high_watermark_unknown};
 use millrace_shard::shard::Shard;
 use millrace_storage::AbortedTransaction;
 

@@ -5,8 +5,10 @@ use std::rc::Rc;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use millrace_net::TimeSlice;
+use millrace_services::TieredPartition;
+use millrace_services::remote::RecordLocation;
 use millrace_shard::pages::{Run, records_in};
-use millrace_shard::partition::{Partition, RecordLocation};
+use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_storage::{AbortedTransaction, Backlog};
 

@@ -18,9 +18,9 @@ use millrace_latency::SlowDocument;
 use millrace_operations::cluster_queries::ClusterQueries;
 use millrace_operations::observe;
 use millrace_runtime::sleep;
+use millrace_services::tls_client::detached;
 use millrace_shard::metrics::Exposition;
 use millrace_shard::shard::Shard;
-use millrace_shard::tls_client::detached;
 
 use sender::Sender;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use millrace_model::BrokerId;
-use millrace_shard::tls_client::{HttpClient, redacted};
+use millrace_services::tls_client::{HttpClient, redacted};
 use serde_json::{Value, json};
 
 use super::{ExportData, headers, metrics, spans};

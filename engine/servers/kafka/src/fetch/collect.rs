@@ -17,6 +17,7 @@ use millrace_kafka::FetchRequest;
 use millrace_model::{ErrorCode, LogId, ShardId};
 use millrace_operations::operations::names::{self, Operation, ResolvedTopic};
 use millrace_runtime::{Sleep, sleep};
+use millrace_services::ShardServices;
 use millrace_shard::budget::Permit;
 use millrace_shard::faults;
 use millrace_shard::metrics::Counter;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use millrace_security::token::{KeySet, KeySetError, KeySetSource};
-use millrace_shard::tls_client::{self, HttpClient, RequestError};
+use millrace_services::tls_client::{self, HttpClient, RequestError};
 
 /// Maximum document size. Key sets are a few kilobytes.
 const MAX_LEN: usize = 1 << 20;

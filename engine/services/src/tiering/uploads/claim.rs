@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 
 use millrace_model::LeaderEpoch;
 use millrace_runtime::{elapsed, random, sleep};
+use millrace_shard::partition::{Comparison, Partition};
+use millrace_shard::shard::Shard;
+use millrace_shard::{clock, tasks};
 use millrace_tier::{
     Bucket, Claim, Head, KnownState, Priority, ReadCache, TierError, Writer, load_head, sweep,
 };
@@ -13,11 +16,10 @@ use millrace_tier::{
 use super::compaction::Compaction;
 use super::replacement::Replacement;
 use super::verification::compare;
-use crate::partition::{BacklogCause, Comparison, Partition, StoreRepair};
-use crate::shard::Shard;
-use crate::shard::tiering::document::StoreError;
-use crate::shard::tiering::leader_recovery::rebuild;
-use crate::{clock, tasks};
+use crate::ShardServices;
+use crate::tiering::document::StoreError;
+use crate::tiering::leader_recovery::rebuild;
+use crate::tiering::status::{BacklogCause, StoreRepair};
 
 /// An active partition starts a new term this often, so that the last term's orphans are swept.
 const TERM_LENGTH: Duration = Duration::from_secs(7 * 24 * 60 * 60);

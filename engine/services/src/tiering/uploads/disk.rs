@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use millrace_model::{Companion, LogId};
 use millrace_runtime::sleep;
+use millrace_shard::partition::{Comparison, Partition};
+use millrace_shard::tasks;
 
 use super::Uploads;
-use crate::partition::{Comparison, Partition, UploadProgress};
-use crate::tasks;
+use crate::ShardServices;
+use crate::tiering::status::UploadProgress;
 
 /// Early eviction starts this many percentage points below the limit.
 const EVICTION_MARGIN: u64 = 5;
@@ -38,7 +40,7 @@ pub(super) struct EvictionRounds {
 
 impl Uploads<'_> {
     /// Returns whether a tiered log has to evict all its uploaded segments.
-    pub(in crate::shard) fn evicts_early(self, log: LogId) -> bool {
+    pub(crate) fn evicts_early(self, log: LogId) -> bool {
         self.disk_level(log) >= DiskLevel::Filling
     }
 
@@ -117,7 +119,7 @@ impl Uploads<'_> {
         tasks::background(async move {
             let rounds = &shard.uploads().state().evictions;
             while rounds.is_requested.take() {
-                shard.maintenance.run_round().await;
+                shard.maintenance().run_round().await;
                 sleep(ROUND_PAUSE).await;
             }
             rounds.is_running.set(false);

@@ -39,13 +39,17 @@ use std::time::{Duration, Instant};
 
 use millrace_model::{Offset, Timestamp};
 use millrace_net::task_watch::{Work, named};
+use millrace_shard::budget::{MemoryBudget, Permit};
+use millrace_shard::partition::Partition;
+use millrace_shard::shard::Shard;
+use millrace_shard::tasks;
 use millrace_tier::planted::{Planted, is_planted};
 
-use crate::budget::{MemoryBudget, Permit};
-use crate::partition::{BacklogCause, Partition};
-use crate::shard::Shard;
-use crate::tasks;
 use task::Uploader;
+
+use crate::ShardServices;
+use crate::TieredPartition;
+use crate::tiering::status::BacklogCause;
 pub(super) use verification::has_diverged;
 
 /// The number of a shard's partitions that make requests at a time.
@@ -80,20 +84,20 @@ pub(super) struct UploadState {
     warned_at: Cell<Option<Instant>>,
 }
 
-/// The uploads and evictions of a shard's partitions, as [`Shard::uploads`] returns them.
+/// The uploads and evictions of a shard's partitions, as [`ShardServices::uploads`] returns them.
 #[derive(Clone, Copy)]
 pub struct Uploads<'a> {
     shard: &'a Shard,
 }
 
 impl<'a> Uploads<'a> {
-    pub(in crate::shard) fn new(shard: &'a Shard) -> Self {
+    pub(crate) fn new(shard: &'a Shard) -> Self {
         Self { shard }
     }
 
     /// Starts the upload task of a partition that is or was tiered, unless it is running.
-    pub(in crate::shard) fn start(self, partition: &Rc<Partition>) {
-        if let Some(progress) = partition.tier().link_uploads() {
+    pub(crate) fn start(self, partition: &Rc<Partition>) {
+        if let Some(progress) = partition.upload().link() {
             if !is_planted(Planted::EvictionBeforeHead) {
                 partition.log().confirm_eviction(Offset::ZERO);
             }
@@ -105,7 +109,7 @@ impl<'a> Uploads<'a> {
     }
 
     /// Returns when a partition next needs its upload task if it receives no records.
-    pub(in crate::shard) fn next_due(self, partition: &Partition) -> Option<Timestamp> {
+    pub(crate) fn next_due(self, partition: &Partition) -> Option<Timestamp> {
         let compaction = compaction::earliest(partition.log());
         policy::idle_until(partition.log())
             .into_iter()
@@ -120,21 +124,25 @@ impl<'a> Uploads<'a> {
 
     fn state(self) -> &'a UploadState {
         let budget = |limit| MemoryBudget::new(limit, usize::MAX);
-        self.shard.tiering.uploads.get_or_init(|| UploadState {
-            memory: budget(self.shard.config().shard_memory_bytes.as_usize() / 2),
-            turns: budget(MAX_CONCURRENT_TURNS),
-            probes: budget(MAX_CONCURRENT_PROBES),
-            sweeps: budget(1),
-            openings: budget(1),
-            verifications: budget(MAX_CONCURRENT_TURNS),
-            restart_checks: budget(MAX_CONCURRENT_TURNS),
-            downloads: budget(DOWNLOAD_BYTES),
-            rollbacks: rollback::RollbackChecks::default(),
-            unopened: unopened::UnopenedLogs::default(),
-            compactions: compaction::CompactionQueue::default(),
-            evictions: disk::EvictionRounds::default(),
-            warned_at: Cell::default(),
-        })
+        self.shard
+            .tiering()
+            .state()
+            .uploads
+            .get_or_init(|| UploadState {
+                memory: budget(self.shard.config().shard_memory_bytes.as_usize() / 2),
+                turns: budget(MAX_CONCURRENT_TURNS),
+                probes: budget(MAX_CONCURRENT_PROBES),
+                sweeps: budget(1),
+                openings: budget(1),
+                verifications: budget(MAX_CONCURRENT_TURNS),
+                restart_checks: budget(MAX_CONCURRENT_TURNS),
+                downloads: budget(DOWNLOAD_BYTES),
+                rollbacks: rollback::RollbackChecks::default(),
+                unopened: unopened::UnopenedLogs::default(),
+                compactions: compaction::CompactionQueue::default(),
+                evictions: disk::EvictionRounds::default(),
+                warned_at: Cell::default(),
+            })
     }
 }
 

@@ -11,6 +11,9 @@ use millrace_model::{FrameHeader, Offset, Timestamp};
 use millrace_net::TimeSlice;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
+use millrace_shard::budget::Permit;
+use millrace_shard::clock;
+use millrace_shard::partition::Partition;
 use millrace_storage::IoClass;
 use millrace_storage::ReadError;
 use millrace_tier::{AbortedRange, Bucket, DataObject, ObjectBuilder, Writer};
@@ -19,9 +22,8 @@ use super::claim::Term;
 use super::policy::{Backlog, IMMEDIATELY, UploadPolicy, before, waiting_since};
 use super::task::Uploader;
 use super::turn::log_failure;
-use crate::budget::Permit;
-use crate::clock;
-use crate::partition::{BacklogCause, Partition};
+use crate::ShardServices;
+use crate::tiering::status::BacklogCause;
 
 /// The number of objects that a partition uploads concurrently before others get their turn.
 const OBJECTS_PER_TURN: usize = 4;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use millrace_model::{Now, TierState, Timestamp, TimestampType, TopicSettings};
+use millrace_shard::partition::PartitionLog;
 use millrace_tier::{FutureTimes, Retention};
 
 use super::disk::DiskLevel;
-use crate::partition::PartitionLog;
-use crate::shard::tiering::stores::TierSettings;
+use crate::tiering::stores::TierSettings;
 
 /// A deadline that has always passed.
 pub(super) const IMMEDIATELY: Timestamp = Timestamp(0);

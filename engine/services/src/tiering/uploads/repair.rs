@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use millrace_model::Offset;
+use millrace_shard::partition::Partition;
 use millrace_tier::{
     AbortedRange, Bucket, Entry, ObjectBuilder, Priority, Seek, TierError, Writer, find,
     load_prefix,
@@ -14,7 +15,9 @@ use super::claim::Term;
 use super::compaction::Compaction;
 use super::task::Uploader;
 use super::turn::log_failure;
-use crate::partition::{BacklogCause, Partition, StoreRepair};
+use crate::ShardServices;
+use crate::TieredPartition;
+use crate::tiering::status::{BacklogCause, StoreRepair};
 
 impl Uploader {
     /// Checks the object that contains `offset`, and replaces it if its local records are damaged
@@ -33,7 +36,7 @@ impl Uploader {
             Ok(None) => return Ok(()),
             Err(error @ TierError::Bucket(_)) => return Err(error.into()),
             Err(_) => {
-                partition.tier().request_store_repair(StoreRepair::Head);
+                partition.upload().request_store_repair(StoreRepair::Head);
                 return Ok(());
             }
         };
@@ -74,7 +77,7 @@ impl Uploader {
         writer.mark_compacted(Offset::ZERO, cleaned_to);
         millrace_log::warn!(partition = partition.name(), %damage, "uploaded records again");
         partition
-            .tier()
+            .upload()
             .request_store_repair(StoreRepair::Object(end));
         Ok(())
     }

@@ -4,10 +4,10 @@
 //! continue that replica's objects.
 
 use millrace_model::Offset;
+use millrace_shard::partition::PartitionLog;
 use millrace_tier::{Bucket, Head, TierError, UploadedObject};
 
 use super::claim::Term;
-use crate::partition::PartitionLog;
 
 /// Objects that enter the head together once they cover all of it.
 #[derive(Default)]

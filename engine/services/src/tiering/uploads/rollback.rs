@@ -14,12 +14,13 @@ use millrace_model::{ErrorCode, LeaderEpoch, LogId};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Command;
 use millrace_runtime::{elapsed, now, sleep};
+use millrace_shard::partition::{Comparison, Partition};
 use millrace_tier::{Head, Priority, TierError, load_head};
 
 use super::Uploads;
 use super::verification::{check_objects, has_diverged};
-use crate::partition::{Comparison, Partition};
-use crate::shard::tiering::leader_recovery::bucket_end;
+use crate::ShardServices;
+use crate::tiering::leader_recovery::bucket_end;
 
 /// How long an opening waits for the head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,7 +41,7 @@ pub(super) struct RollbackChecks {
 
 impl Uploads<'_> {
     /// Reads the head of a log that is about to be opened, if it needs the check.
-    pub(in crate::shard) async fn head_for_opening(self, log: LogId) -> Option<Box<Head>> {
+    pub(crate) async fn head_for_opening(self, log: LogId) -> Option<Box<Head>> {
         let bucket = self
             .shard
             .tiering()
@@ -74,7 +75,7 @@ impl Uploads<'_> {
     }
 
     /// Compares a replica that has no role yet with the result of [`Self::head_for_opening`].
-    pub(in crate::shard) async fn continue_from_store(
+    pub(crate) async fn continue_from_store(
         self,
         partition: &Rc<Partition>,
         head: Option<Box<Head>>,
@@ -104,7 +105,7 @@ impl Uploads<'_> {
     }
 
     pub(super) fn is_only_tiered_replica(self, log: LogId) -> bool {
-        let cluster = self.shard.metadata.cluster();
+        let cluster = self.shard.metadata().cluster();
         log == log.parent()
             && cluster.topic(log.topic).is_some_and(|it| it.is_tiered())
             && cluster
@@ -164,11 +165,11 @@ impl Uploads<'_> {
                 (self.shard.broker(), self.shard.broker_epoch()?, missing());
             let fenced = self
                 .shard
-                .controller
+                .controller()
                 .propose(Command::Fence { broker, epoch })
                 .await;
             self.shard
-                .controller
+                .controller()
                 .propose(Command::Unfence { broker, epoch })
                 .await?;
             if fenced.is_err() || missing() >= before {

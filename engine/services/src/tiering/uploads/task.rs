@@ -7,12 +7,14 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_model::{LeaderEpoch, TierState, Timestamp};
 use millrace_runtime::{random, sleep};
+use millrace_shard::clock;
+use millrace_shard::partition::{Comparison, Partition};
+use millrace_shard::shard::Shard;
 
 use super::claim::Term;
 use super::policy::{self, IMMEDIATELY, after};
-use crate::clock;
-use crate::partition::{BacklogCause, Comparison, Partition, UploadProgress};
-use crate::shard::Shard;
+use crate::ShardServices;
+use crate::tiering::status::{BacklogCause, UploadProgress};
 
 /// The delay between a change of the log and its check, so that appends do not wake the task.
 const CHECK_DELAY: Duration = Duration::from_secs(5);
@@ -201,7 +203,7 @@ impl Uploader {
     async fn due(&mut self, partition: &Partition) -> Option<Timestamp> {
         let upload = self.upload_due(partition).await;
         let (log, draft) = (partition.log(), self.draft(partition));
-        let clocks = self.shard.clock.now();
+        let clocks = self.shard.clock().now();
         let now = clocks.wall;
         // A clock that is set back must not delay the next upload or commit.
         self.last_upload = self.last_upload.min(now);

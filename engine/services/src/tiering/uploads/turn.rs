@@ -6,6 +6,8 @@
 use std::rc::Rc;
 
 use millrace_model::{LeaderEpoch, Now, Offset, Timestamp};
+use millrace_shard::clock;
+use millrace_shard::partition::Partition;
 use millrace_tier::planted::{Planted, is_planted};
 use millrace_tier::{Bucket, TierError, Writer};
 
@@ -13,8 +15,8 @@ use super::claim::Term;
 use super::disk::DiskLevel;
 use super::policy::{self, IMMEDIATELY, after, before};
 use super::task::Uploader;
-use crate::clock;
-use crate::partition::{BacklogCause, Partition, StoreRepair};
+use crate::ShardServices;
+use crate::tiering::status::{BacklogCause, StoreRepair};
 
 impl Uploader {
     pub(super) async fn turn(
@@ -72,7 +74,7 @@ impl Uploader {
         close_gap(partition, &term.writer).await?;
         // Expiry, uploads and deletions fail independently, and none of them blocks the commit.
         let expired = match self.has_expired_objects {
-            true => expire(partition, bucket, &term.writer, self.shard.clock.now()).await,
+            true => expire(partition, bucket, &term.writer, self.shard.clock().now()).await,
             false => Ok(()),
         };
         self.has_expired_objects = expired.is_err();
@@ -113,7 +115,7 @@ impl Uploader {
             return Ok(0);
         }
         let cutoff = before(
-            self.shard.clock.expiry(),
+            self.shard.clock().expiry(),
             self.shard.tiering().settings().trash_grace,
         );
         match term.writer.empty_trash(bucket, cutoff).await {
@@ -139,7 +141,7 @@ impl Uploader {
             term.publish(partition);
             if ends_pass {
                 self.shard
-                    .services
+                    .services()
                     .iter()
                     .for_each(|it| it.compacted(partition.id()));
             }

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use millrace_model::LogId;
 use millrace_runtime::sleep;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::maintain_unopened;
+use millrace_shard::tasks;
 
 use super::Uploads;
-use crate::shard::Shard;
-use crate::shard::maintenance::maintain_unopened;
-use crate::tasks;
+use crate::ShardServices;
 
 /// The pause between two logs of a shard.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -39,7 +40,7 @@ impl Uploads<'_> {
     }
 
     /// Counts the closed tiered logs among `logs` as backlog, and opens them one at a time.
-    pub(in crate::shard) fn find_backlogs(self, mut logs: Vec<LogId>) {
+    pub(crate) fn find_backlogs(self, mut logs: Vec<LogId>) {
         logs.retain(|log| self.has_unknown_backlog(*log));
         if !logs.is_empty() {
             let sizes = logs.iter().map(|log| (*log, UNMEASURED_BYTES));

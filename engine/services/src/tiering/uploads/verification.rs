@@ -11,15 +11,18 @@ use futures_lite::future::or;
 use millrace_model::{FrameHeader, LeaderEpoch, LogId, Offset};
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::sleep;
+use millrace_shard::partition::{Comparison, Partition};
+use millrace_shard::shard::Shard;
+use millrace_shard::{clock, join, tasks};
 use millrace_tier::{
     Bucket, BucketError, Entry, Head, Priority, Seek, TierError, VERIFY_BYTES, find, keys,
     load_frame_header, load_head, verify_object,
 };
 
 use super::Uploads;
-use crate::partition::{BacklogCause, Comparison, Partition, StoreRepair, UploadProgress};
-use crate::shard::Shard;
-use crate::{clock, join, tasks};
+use crate::ShardServices;
+use crate::TieredPartition;
+use crate::tiering::status::{BacklogCause, StoreRepair, UploadProgress};
 
 /// The bounds of the pause after a failure, which doubles each time up to the upload interval.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -30,8 +33,8 @@ const CONCURRENT_OBJECTS: usize = 8;
 
 impl Uploads<'_> {
     /// Starts a task if a comparison or an eviction is waiting and none is running.
-    pub(in crate::shard) fn start_verification(self, partition: &Rc<Partition>) {
-        if let Some(progress) = partition.tier().upload_progress()
+    pub(crate) fn start_verification(self, partition: &Rc<Partition>) {
+        if let Some(progress) = partition.upload().progress()
             && needs_verification(partition)
             && let Some(bucket) = self.shard.tiering().bucket()
             && !progress.is_verifying.replace(true)
@@ -40,7 +43,7 @@ impl Uploads<'_> {
                 self.shard.to_rc(),
                 bucket,
                 Rc::downgrade(partition),
-                Rc::clone(progress),
+                progress,
             );
             tasks::background(named(Work::Upload.on(partition.id()), task));
         }
@@ -48,7 +51,7 @@ impl Uploads<'_> {
 
     /// Returns whether this cluster wrote the head, possibly before it lost its quorum, and has not purged it.
     pub(super) fn owns_head(self, head: &Head) -> bool {
-        let cluster = self.shard.metadata.cluster();
+        let cluster = self.shard.metadata().cluster();
         let mut founding_ids = cluster
             .founding_id()
             .into_iter()
@@ -58,7 +61,7 @@ impl Uploads<'_> {
 
     /// Returns the first of a log's `offsets` that has no intact copy in the store, and the reason.
     /// Waits while the store is unavailable.
-    pub(in crate::shard) async fn first_unstored(
+    pub(crate) async fn first_unstored(
         self,
         log: LogId,
         mut offsets: Range<Offset>,
@@ -179,7 +182,7 @@ async fn load_checked_head(
         Err(error) => matches!(error, TierError::Damaged { .. }),
     };
     if needs_repair {
-        partition.tier().request_store_repair(StoreRepair::Head);
+        partition.upload().request_store_repair(StoreRepair::Head);
     }
     result
 }
@@ -215,13 +218,13 @@ async fn confirm_eviction(
             Ok(checked) => {
                 next = checked;
                 log.confirm_eviction(checked);
-                shard.maintenance.record_deadline(id, clock::timestamp());
+                shard.maintenance().record_deadline(id, clock::timestamp());
             }
             Err((at, error)) => {
                 if !matches!(error, TierError::Bucket(_)) {
                     *suspect_offset = Some(at);
                     partition
-                        .tier()
+                        .upload()
                         .request_store_repair(StoreRepair::Object(at));
                 }
                 return Err(error.into());
@@ -298,7 +301,7 @@ pub(super) async fn compare(
 
 /// Returns whether the log and the store have different batches at their last common offset. Leader
 /// epochs cannot show that, because a cluster that starts from older metadata repeats them.
-pub(in crate::shard::tiering) async fn has_diverged(
+pub(in crate::tiering) async fn has_diverged(
     bucket: &dyn Bucket,
     head: &Head,
     partition: &Partition,

@@ -1,7 +1,7 @@
 //! The shard services that partitions use.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,8 +26,7 @@ use crate::metrics::ShardMetrics;
 use crate::partition::companions::SharingLogs;
 use crate::partition::dirty::DirtyList;
 use crate::partition::problems::LogProblems;
-use crate::partition::remote::RemoteReads;
-use crate::partition::{EpochMark, OtherReplicas, Partition};
+use crate::partition::{DelayValidator, OtherReplicas, Partition, RemoteTier};
 use crate::refused_sequences::RejectedSequences;
 
 /// Maximum unwritten bytes from a shard's catch-up streams, which is what a live write can find
@@ -94,21 +93,15 @@ pub struct ReplicaContext {
     pub(crate) leader_reads: RefCell<BTreeMap<(BrokerId, bool), MemoryBudget>>,
     wake_times: WakeTimes,
     pub(crate) dirty: Rc<DirtyList>,
-    pub(crate) remote: Rc<RemoteReads>,
+    /// The access to object stores, which the shard sets before it opens a partition.
+    pub(crate) remote_tier: OnceCell<Rc<dyn RemoteTier>>,
+    pub(crate) delay_validator: OnceCell<&'static dyn DelayValidator>,
     /// The shard's logs that are damaged, have failed or are out of space.
     pub problems: LogProblems,
     pub(crate) follower_waits: FollowerWaits,
     /// Whether a consumer has ever read from a partition that this shard follows.
     pub(crate) has_follower_consumers: Cell<bool>,
     pub(crate) sharing_logs: SharingLogs,
-    /// The marks of unverified epochs that are not stored yet. `None` while no task stores any.
-    pub(crate) pending_marks: RefCell<Option<Vec<EpochMark>>>,
-    /// The warnings about files that logs had set aside when they were last opened.
-    pub(crate) warnings_at_opening: RefCell<BTreeMap<LogId, Vec<String>>>,
-    /// The tiered partitions whose leader recovery is running.
-    pub(crate) recoveries: RefCell<BTreeSet<LogId>>,
-    /// The time of the first failure and the last error of those that fail.
-    pub(crate) failed_recoveries: RefCell<BTreeMap<LogId, (Timestamp, String)>>,
     started_at: Instant,
 }
 
@@ -140,15 +133,12 @@ impl ReplicaContext {
             leader_reads: RefCell::default(),
             wake_times: WakeTimes::default(),
             dirty: Rc::default(),
-            remote: Rc::default(),
+            remote_tier: OnceCell::new(),
+            delay_validator: OnceCell::new(),
             problems: LogProblems::default(),
             follower_waits: FollowerWaits::default(),
             has_follower_consumers: Cell::new(false),
             sharing_logs: SharingLogs::default(),
-            pending_marks: RefCell::default(),
-            warnings_at_opening: RefCell::default(),
-            recoveries: RefCell::default(),
-            failed_recoveries: RefCell::default(),
             started_at: millrace_runtime::now(),
         })
     }
@@ -178,7 +168,7 @@ impl ReplicaContext {
     }
 
     /// Returns whether a stream from a leader waits for memory.
-    pub(crate) fn awaits_memory(&self) -> bool {
+    pub fn awaits_memory(&self) -> bool {
         self.budget.waiters() > 0 || self.catch_up_window.waiters() > 0
     }
 
@@ -200,7 +190,7 @@ impl ReplicaContext {
     }
 
     /// Asks the controller to clear a partition's recovery mark. The result appears in the metadata.
-    pub(crate) fn report_recovered(
+    pub fn report_recovered(
         &self,
         log: LogId,
         state: &cluster::Partition,

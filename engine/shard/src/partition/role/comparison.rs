@@ -11,27 +11,27 @@ use crate::partition::Partition;
 
 impl Partition {
     /// Sets whether the next assignment may make this replica lead.
-    pub(crate) fn await_comparison(&self, should_wait: bool) {
+    pub fn await_comparison(&self, should_wait: bool) {
         self.role.awaits_comparison.set(should_wait);
     }
 
     /// Returns whether the replica has neither compared its log nor rejoined the ISR since the start.
-    pub(crate) fn awaits_comparison(&self) -> bool {
+    pub fn awaits_comparison(&self) -> bool {
         self.role.awaits_comparison.get()
     }
 
     /// Returns whether a leader has verified this log since it was opened.
-    pub(crate) fn has_followed(&self) -> bool {
+    pub fn has_followed(&self) -> bool {
         self.role.has_followed.get()
     }
 
     /// Returns whether the log is read-only until a repair or a restart.
-    pub(crate) fn is_faulty(&self) -> bool {
+    pub fn is_faulty(&self) -> bool {
         !matches!(self.log.latch_reason(), None | Some(Latch::Full))
     }
 
     /// Returns whether the replica would lead in `epoch` if its log had been compared.
-    pub(crate) fn is_candidate(&self, epoch: LeaderEpoch) -> bool {
+    pub fn is_candidate(&self, epoch: LeaderEpoch) -> bool {
         let is_recovering = self.defers_markers(epoch) && !self.role.failed.get();
         (self.is_about_to_lead() || is_recovering)
             && self.leader_epoch() == epoch
@@ -40,7 +40,7 @@ impl Partition {
     }
 
     /// Returns the position and the epochs of the durable records.
-    pub(crate) fn position(&self) -> (Position, LeaderEpochs) {
+    pub fn position(&self) -> (Position, LeaderEpochs) {
         let (ends, mut epochs) = (self.ends(), self.log.leader_epochs());
         epochs.truncate_start(ends.start);
         epochs.truncate_end(ends.durable);
@@ -53,17 +53,13 @@ impl Partition {
     }
 
     /// Returns the epoch of the last record of a log whose records are all deleted.
-    pub(crate) fn last_deleted_epoch(&self) -> Option<LeaderEpoch> {
+    pub fn last_deleted_epoch(&self) -> Option<LeaderEpoch> {
         let is_empty = self.log.accepted_end() == self.log.log_start();
         self.log.leader_epochs().latest().filter(|_| is_empty)
     }
 
     /// Durably appends another replica's frames to a log that is about to be led in `epoch`.
-    pub(crate) async fn append_missing(
-        &self,
-        epoch: LeaderEpoch,
-        run: &ReplicaRun,
-    ) -> ChangeResult {
+    pub async fn append_missing(&self, epoch: LeaderEpoch, run: &ReplicaRun) -> ChangeResult {
         let append = async {
             let appended = self.log.append_replica(clock::timestamp(), run);
             self.log.flush().await?;
@@ -73,7 +69,7 @@ impl Partition {
     }
 
     /// Truncates a log that is about to be led in `epoch`.
-    pub(crate) async fn truncate_diverged(&self, epoch: LeaderEpoch, to: Offset) -> ChangeResult {
+    pub async fn truncate_diverged(&self, epoch: LeaderEpoch, to: Offset) -> ChangeResult {
         let truncate = async {
             self.remove_records(Removal::Diverged(to), &|| true).await?;
             Ok(())

@@ -10,13 +10,13 @@ use crate::partition::{Partition, RepairAction};
 
 impl Partition {
     /// Starts the repair of the records from `from` on.
-    pub(crate) fn record_difference(&self, from: Offset) {
+    pub fn record_difference(&self, from: Offset) {
         self.repair.differs_from.set(Some(from));
         self.repair_if_damaged();
     }
 
     /// Returns the first offset that is known to differ from the leader's log.
-    pub(crate) fn differs_from(&self) -> Option<Offset> {
+    pub fn differs_from(&self) -> Option<Offset> {
         self.repair.differs_from.get()
     }
 

@@ -16,7 +16,7 @@ mod status;
 mod tiering;
 mod truncation;
 
-pub(crate) use recovery::BucketEnd;
+pub use recovery::BucketEnd;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};

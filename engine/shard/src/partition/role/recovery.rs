@@ -17,13 +17,13 @@ use crate::clock;
 use crate::partition::Partition;
 
 /// The state at the end of a partition's records in the bucket.
-pub(crate) struct BucketEnd {
-    pub(crate) tier: TierState,
-    pub(crate) epochs: LeaderEpochs,
+pub struct BucketEnd {
+    pub tier: TierState,
+    pub epochs: LeaderEpochs,
     /// The first offsets of the aborted transactions whose markers are not in the bucket.
-    pub(crate) aborted: BTreeMap<ProducerId, Offset>,
+    pub aborted: BTreeMap<ProducerId, Offset>,
     /// Whether the log has other batches at the same offsets, which epochs do not always show.
-    pub(crate) has_diverged: bool,
+    pub has_diverged: bool,
 }
 
 /// The result of changing a log before it is led. A failed change can be repeated.
@@ -35,7 +35,7 @@ impl Partition {
     ///
     /// # Errors
     /// The replica is busy or the log cannot be written. The call can be repeated.
-    pub(crate) async fn reconcile(
+    pub async fn reconcile(
         &self,
         epoch: LeaderEpoch,
         bucket: &BucketEnd,
@@ -45,7 +45,7 @@ impl Partition {
     }
 
     /// Returns whether [`Self::reconcile`] must be repeated once the log has been compared.
-    pub(crate) fn defers_markers(&self, epoch: LeaderEpoch) -> bool {
+    pub fn defers_markers(&self, epoch: LeaderEpoch) -> bool {
         self.role.deferred_markers.get() == Some(epoch)
     }
 
@@ -74,7 +74,7 @@ impl Partition {
     }
 
     /// Like [`Self::reconcile`], for a replica that has no role, and has read its uploaded records.
-    pub(crate) async fn adopt(
+    pub async fn adopt(
         &self,
         epoch: LeaderEpoch,
         bucket: &BucketEnd,

@@ -230,8 +230,10 @@ impl Partition {
         offsets: Range<Offset>,
         is_needed: &dyn Fn() -> bool,
     ) -> Assessment {
-        let stores = self.context.remote.stores();
-        let check = while_needed(is_needed, stores.first_unstored(self.id, offsets));
+        let check = while_needed(
+            is_needed,
+            self.remote_tier().first_unstored(self.id, offsets),
+        );
         let closed = async {
             self.closed().await;
             Err(Latch::Failed("the partition is closed".into()).into())

@@ -200,7 +200,7 @@ impl Partition {
     }
 
     /// Returns whether this broker leads after an unclean election.
-    pub(crate) fn is_unclean_leader(&self) -> bool {
+    pub fn is_unclean_leader(&self) -> bool {
         self.is_leader() && self.role.unclean_epoch.get() == self.leading_epoch()
     }
 }

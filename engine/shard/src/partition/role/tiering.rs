@@ -19,7 +19,7 @@ impl Tier<'_> {
 
     /// Returns whether the log has had records in the bucket. A log whose `log-start` file was
     /// damaged may have evicted records without knowing a head.
-    pub(crate) fn has_remote_tier(self) -> bool {
+    pub fn has_remote_tier(self) -> bool {
         self.partition.log.tier().serial > 0
             || self.partition.log.local_start() > self.partition.log.log_start()
     }

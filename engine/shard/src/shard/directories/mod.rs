@@ -1,23 +1,14 @@
 //! A shard's data directories, and the placement of its logs in them.
 //!
-//! With several directories, shard 0 probes each one (`probes`), every shard contains the effects of
-//! a fault (`isolation`), and every shard reports its replicas to the cluster (`reports`).
-//!
-//! **Invariant:** a broker with one directory runs none of these tasks.
+//! The [`DirectoryService`](super::storage_services::DirectoryService) watches their health.
 
-mod balance;
-mod isolation;
-mod probes;
-mod reports;
 mod stalls;
-mod withdrawals;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_config::data_dir::{
@@ -26,7 +17,7 @@ use millrace_config::data_dir::{
 };
 use millrace_controller::FullFiles;
 use millrace_macros::boxed;
-use millrace_model::{ErrorCode, LogId, ShardId};
+use millrace_model::{ErrorCode, LogId};
 use millrace_net::Spinner;
 use millrace_replication::Rejection;
 use millrace_runtime::blocking;
@@ -40,10 +31,6 @@ use crate::metrics::ShardMetrics;
 use crate::notice::Notify;
 use crate::partition::{Directory, DirectoryParts};
 use crate::tasks;
-pub use balance::DirectoryPlan;
-
-/// The interval at which a shard checks its directories.
-const TICK: Duration = Duration::from_millis(250);
 
 /// A shard's state for its directories.
 pub(super) struct DirectoriesState {
@@ -55,12 +42,10 @@ pub(super) struct DirectoriesState {
     unassigned: RefCell<BTreeSet<LogId>>,
     /// Logs whose work [`Directories::unless_stalled`] has left running.
     detached: RefCell<BTreeSet<LogId>>,
-    /// Corrupt logs that have had to give up their eligibility. They stay listed, because a delayed
-    /// report may need correcting.
-    withdrawn: RefCell<BTreeSet<LogId>>,
-    /// The number of consecutive failures to open each replicated log.
-    open_failures: RefCell<std::collections::BTreeMap<LogId, u32>>,
     ticked: Notify,
+    /// The partition whose placement is being changed.
+    switching: Cell<Option<LogId>>,
+    switched: Notify,
     /// Whether the layout version is known to allow evictions.
     allows_evictions: Cell<bool>,
     allows_eviction_suspension: Cell<bool>,
@@ -95,9 +80,9 @@ impl DirectoriesState {
             save_permit: MemoryBudget::new(1, usize::MAX),
             unassigned: RefCell::default(),
             detached: RefCell::default(),
-            withdrawn: RefCell::default(),
-            open_failures: RefCell::default(),
             ticked: Notify::default(),
+            switching: Cell::new(None),
+            switched: Notify::default(),
             allows_evictions: Cell::new(false),
             allows_eviction_suspension: Cell::new(false),
             allows_journals: Cell::new(false),
@@ -213,7 +198,7 @@ impl<'a> Directories<'a> {
             }));
     }
 
-    pub(super) fn online(self) -> impl Iterator<Item = &'a Rc<Directory>> {
+    pub fn online(self) -> impl Iterator<Item = &'a Rc<Directory>> {
         self.iter().filter(|it| it.is_online())
     }
 
@@ -241,45 +226,50 @@ impl<'a> Directories<'a> {
     }
 
     /// Checks that one of several directories is still at its path.
-    pub(super) async fn check_mounted(self, directory: &Directory) -> Result<(), Rejection> {
+    pub async fn check_mounted(self, directory: &Directory) -> Result<(), Rejection> {
         if self.state().set.has_multiple() {
-            probes::verify(directory).await.map_err(storage_error)?;
+            directory.verify().await.map_err(storage_error)?;
         }
         directory.check_online()
     }
 
     /// Schedules the removal of a partition's entry if this broker no longer holds it.
-    pub(super) fn record_unassigned(self, log: LogId) {
+    pub fn record_unassigned(self, log: LogId) {
         if self.state().set.has_multiple() && !self.shard.metadata.has_replica(log) {
             self.state().unassigned.borrow_mut().insert(log.parent());
         }
     }
 
-    /// Starts the tasks for several directories.
-    pub(super) fn watch(self) {
-        let (set, is_first) = (&self.state().set, self.shard.id() == ShardId(0));
-        if is_first && set.is_rebuilt() {
-            let shard = self.shard.to_rc();
-            self.shard.spawn(async move {
-                shard.joined().wait().await;
-                shard.directories.set.clear_rebuilt();
-                // After a failure, the next start reports lost logs again, which is safe.
-                let _ = shard.directories().save_placement().await;
-            });
-        }
-        if !set.has_multiple() {
-            return;
-        }
-        self.shard.spawn(isolation::watch(self.shard.to_rc()));
-        self.shard.spawn(reports::run(self.shard.to_rc()));
-        tasks::background(remove_obsolete_entries(self.shard.to_rc()));
-        if is_first && self.iter().any(|it| it.state().id().is_some()) {
-            // Simulated directories have no ID and no space to compare.
-            tasks::background(balance::run(self.shard.to_rc()));
-        }
-        for directory in self.online().filter(|_| is_first) {
-            self.shard
-                .spawn(probes::run(self.shard.to_rc(), Rc::clone(directory)));
+    /// Returns the placement table, which all shards share.
+    pub fn placement(self) -> &'a Arc<DirectorySet> {
+        &self.state().set
+    }
+
+    /// Returns the event that marks each check of several directories.
+    pub fn ticked(self) -> &'a Notify {
+        &self.state().ticked
+    }
+
+    /// Returns the partitions that were [recorded](Self::record_unassigned) since the last call.
+    pub fn take_unassigned(self) -> Vec<LogId> {
+        self.state().unassigned.take().into_iter().collect()
+    }
+
+    /// Keeps the closed logs of a moving partition from being opened until [`Self::end_switch`].
+    pub fn begin_switch(self, log: LogId) {
+        self.state().switching.set(Some(log));
+    }
+
+    pub fn end_switch(self) {
+        self.state().switching.set(None);
+        self.state().switched.notify();
+    }
+
+    /// Waits until a log can be opened. A new companion would otherwise be created in the directory
+    /// that its partition is leaving.
+    pub(super) async fn placement_settled(self, log: LogId) {
+        while self.state().switching.get() == Some(log.parent()) {
+            self.state().switched.notified().await;
         }
     }
 
@@ -287,7 +277,8 @@ impl<'a> Directories<'a> {
         &self.shard.directories
     }
 
-    async fn save_placement(self) -> Result<(), Rejection> {
+    /// Writes the placement table if it has changed.
+    pub async fn save_placement(self) -> Result<(), Rejection> {
         let _permit = self.state().save_permit.acquire(1).await;
         let set = Arc::clone(&self.state().set);
         if set.is_saved() {
@@ -300,38 +291,12 @@ impl<'a> Directories<'a> {
     }
 
     /// Returns this shard's placed partitions.
-    async fn placed_partitions(self) -> Vec<LogId> {
+    pub async fn placed_partitions(self) -> Vec<LogId> {
         let if_owned = |log| self.shard.owns(log).then_some(log);
         self.shard
             .pace()
             .filter_map(self.state().set.partitions(), if_owned)
             .await
-    }
-}
-
-/// Removes the entries of this shard's partitions that the broker no longer holds. Never returns.
-async fn remove_obsolete_entries(shard: Rc<Shard>) {
-    // Until then, the image may lack existing topics.
-    shard.joined().wait().await;
-    let directories = &shard.directories;
-    let mut candidates = shard.directories().placed_partitions().await;
-    loop {
-        let mut has_removed = false;
-        let remove = |log| {
-            if shard.partitions.is_in_use(log) {
-                shard.directories().record_unassigned(log);
-            } else if !shard.metadata.has_replica(log) {
-                directories.set.remove(log);
-                has_removed = true;
-            }
-        };
-        shard.pace().for_each(candidates, remove).await;
-        if has_removed {
-            // An obsolete entry is harmless, and the next write omits it.
-            let _ = shard.directories().save_placement().await;
-        }
-        directories.ticked.notified().await;
-        candidates = directories.unassigned.take().into_iter().collect();
     }
 }
 

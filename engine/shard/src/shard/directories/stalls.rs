@@ -34,7 +34,7 @@ impl Directories<'_> {
         partition: &Partition,
         mut work: impl Future<Output = T> + Unpin + 'static,
     ) -> Option<T> {
-        let is_stalled = || partition.directory().is_stalled.get();
+        let is_stalled = || partition.directory().is_stalled();
         let detached = &self.state().detached;
         if is_stalled() && detached.borrow().contains(&partition.id()) {
             return None;

@@ -11,6 +11,7 @@ use millrace_groups::share::{PendingChange, StateChange};
 use millrace_model::{BrokerId, TopicId};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
+use millrace_services::group_settings;
 use millrace_shard::join;
 use millrace_shard::shard::{Shard, topic_settings_of};
 
@@ -82,7 +83,7 @@ async fn send(
 }
 
 fn warn_of_short_retention(shard: &Shard, group: &str, pending: &[PendingChange]) {
-    let backoff_ms = shard.share_settings(group).total_backoff_ms();
+    let backoff_ms = group_settings::share_settings(shard, group).total_backoff_ms();
     let cluster = shard.metadata().cluster();
     for topic in topics(pending)
         .into_iter()

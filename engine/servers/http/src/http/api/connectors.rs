@@ -15,8 +15,8 @@ use millrace_net::http::Reply;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::{elapsed, now};
 use millrace_security::rules::Resource;
+use millrace_services::tls_client::{HttpClient, detached};
 use millrace_shard::notice::Notify;
-use millrace_shard::tls_client::{HttpClient, detached};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

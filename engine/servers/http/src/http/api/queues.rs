@@ -14,6 +14,7 @@ use millrace_operations::operations::progress::GroupSummary;
 use millrace_operations::operations::{Intent, queue_admin, topics};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
+use millrace_services::group_settings;
 use millrace_shard::join;
 use millrace_shard::shard::pace::offload;
 use millrace_wire::{QueueCounts, QueuePartition, Redriven};
@@ -181,7 +182,9 @@ pub(super) async fn describe(request: &Request<'_>) -> ApiResult {
         request.limit()?,
     );
     let configs = queue_admin::overrides(shard, &caller, name).ok();
-    let has_dead_letter_topic = shard.share_settings(name).dead_letter_topic.is_some();
+    let has_dead_letter_topic = group_settings::share_settings(shard, name)
+        .dead_letter_topic
+        .is_some();
     let described = offload(partitions.len() + group.size, move || {
         sort::by_key(&mut partitions, |it| {
             (it.offsets.is_ok(), std::cmp::Reverse(it.counts.lag()))

@@ -16,17 +16,20 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use millrace_model::{Now, Timestamp};
+use millrace_shard::clock;
+use millrace_shard::metrics::Counter;
+use millrace_shard::partition::{Partition, PartitionLog};
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::compaction::{FAILURE_BACKOFF, key_memory};
 use millrace_storage::TombstoneRules;
 use millrace_tier::{Bucket, TierError, Writer};
 
 use super::claim::Term;
 use super::policy::{IMMEDIATELY, after, on_wall_clock};
 use super::task::Uploader;
-use crate::clock;
-use crate::metrics::Counter;
-use crate::partition::{Partition, PartitionLog, StoreRepair, UploadProgress};
-use crate::shard::Shard;
-use crate::shard::compaction::{FAILURE_BACKOFF, key_memory};
+use crate::ShardServices;
+use crate::TieredPartition;
+use crate::tiering::status::{StoreRepair, UploadProgress};
 use pass::{Pass, PassLimits};
 use rewrite::Totals;
 
@@ -95,7 +98,7 @@ impl Uploader {
                 self.shard.tiering().copy_quota(bytes).await;
             }
             let rules = TombstoneRules {
-                now: self.shard.clock.now(),
+                now: self.shard.clock().now(),
                 delete_retention_ms: partition.log().settings().delete_retention_ms,
                 retain_from: partition.log().tombstones_retained_from(),
             };
@@ -117,7 +120,7 @@ impl Uploader {
         state: &'a mut Compaction,
         writer: &Writer,
     ) -> Option<&'a mut Pass> {
-        let (log, now) = (partition.log(), self.shard.clock.now());
+        let (log, now) = (partition.log(), self.shard.clock().now());
         let is_needed = match &state.pass {
             Some(pass) => is_enabled(log) && pass.continues(writer.draft()),
             None => state
@@ -154,7 +157,7 @@ impl Uploader {
             && matches!(error, TierError::Missing { .. } | TierError::Damaged { .. })
         {
             partition
-                .tier()
+                .upload()
                 .request_store_repair(StoreRepair::Object(pass.next_read()));
         }
         state.failures += 1;
@@ -167,7 +170,7 @@ impl Uploader {
         }
         if is_abandoned {
             state.not_before = after(clock::timestamp(), FAILURE_BACKOFF);
-            self.shard.metrics.count(Counter::CompactionFailures);
+            self.shard.metrics().count(Counter::CompactionFailures);
             millrace_log::warn!(partition = partition.name(), %error, "a log could not be compacted");
         }
         Ok(())
@@ -179,7 +182,7 @@ impl Uploader {
             bytes_after,
             records_removed,
         } = totals;
-        let metrics = &self.shard.metrics;
+        let metrics = self.shard.metrics();
         metrics.count(Counter::Compactions);
         metrics.add(Counter::CompactedBytes, bytes_before);
         metrics.add(Counter::RecordsCompactedAway, records_removed);

@@ -6,7 +6,7 @@
 use millrace_model::{Offset, TierState, Timestamp, TopicSettings};
 use millrace_tier::{Entry, Head};
 
-use crate::shard::tiering::uploads::policy::IMMEDIATELY;
+use crate::tiering::uploads::policy::IMMEDIATELY;
 
 /// The result of a lag without a limit.
 const NEVER: Timestamp = Timestamp(i64::MAX);
