@@ -14,7 +14,7 @@ use millrace_runtime::collections::HashMap;
 use millrace_shard::budget::{MemoryBudget, Permit};
 use millrace_shard::lane::LaneSlot;
 use millrace_shard::partition::{
-    BatchInput, BatchRejection, Partition, ProducedBatch, ValidationLevel, stamp_of,
+    AppendFailure, BatchInput, BatchRejection, Partition, ProducedBatch, ValidationLevel, stamp_of,
 };
 use millrace_shard::shard::Shard;
 use millrace_shard::trace::Reception;
@@ -301,15 +301,15 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
         slot: append.slot,
         acks: append.arrival.acks,
     };
-    match partition.append(produced) {
+    match partition.try_append(produced) {
         Ok(()) => {
             if let Some(growth) = append.growth {
                 partition.hold_until_written(growth);
             }
             None
         }
-        Err(rejection) if rejection.code == ErrorCode::ThrottlingQuotaExceeded => Some(append),
-        Err(rejection) => {
+        Err(AppendFailure::NoRoom(_)) => Some(append),
+        Err(AppendFailure::Rejected(rejection)) => {
             let rejected = partition.find_invalid_records(rejection, &append.batch);
             reject(append, rejected);
             None

@@ -11,6 +11,7 @@
 //! frames before it releases the log. So when a log recovers from a full disk and assigns the same
 //! offsets again, the new frames cannot be mistaken for the lost ones.
 
+mod admission;
 mod companions;
 mod confirmation;
 mod damage;
@@ -73,6 +74,8 @@ use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
 use crate::planted::{Planted, is_planted};
 use crate::trace::{Reception, Trace};
+pub use admission::AppendFailure;
+use admission::{Restriction, Restrictions};
 use confirmation::Confirmation;
 pub use damage::{partition_name, reader_id, skip_damage};
 use delays::DelayState;
@@ -123,8 +126,7 @@ pub struct Partition {
     remote: OnceCell<Box<dyn Any>>,
     /// Only a partition of a read-only topic has this.
     source: Option<Box<Source>>,
-    /// Whether the topic is a mirror or has been.
-    is_mirror: Cell<bool>,
+    restrictions: Restrictions,
     /// The companions of this log's topic.
     companions: Cell<Companions>,
     waiting: PendingAcks,
@@ -245,15 +247,16 @@ impl Partition {
         let readable = log.readable_end();
         let name = context.name_of(id);
         log.set_name(&name);
+        let delays = DelayState::of(id, &log.settings());
         let partition = Rc::new_cyclic(|weak_self| Self {
             id,
             name,
             weak_self: Weak::clone(weak_self),
             role: RoleState::new(log.log_start()),
-            delays: DelayState::of(id, &log.settings()),
+            restrictions: Restrictions::new(&log.settings(), delays.is_some()),
+            delays,
             remote: OnceCell::new(),
             source: Source::of(id, &log.settings()),
-            is_mirror: Cell::new(log.settings().mirror.is_some()),
             log,
             directory: RefCell::new(directory),
             companions: Cell::default(),
@@ -448,6 +451,15 @@ impl Partition {
     /// # Errors
     /// The reason why the batch is rejected.
     pub fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Rejection> {
+        self.try_append(produced)
+            .map_err(AppendFailure::into_rejection)
+    }
+
+    /// Like [`Self::append`], for a caller that keeps a batch until the log has room.
+    ///
+    /// # Errors
+    /// The log has no room, or the batch is rejected.
+    pub fn try_append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), AppendFailure> {
         let (sent, dequeued_at) = (produced.sent, produced.dequeued_at);
         let mut trace = Trace::begin(sent.batch_len(), produced.reception);
         self.stats
@@ -456,7 +468,7 @@ impl Partition {
         let appended = millrace_runtime::now();
         self.stats
             .record_stage(&mut trace, Stage::Append, appended - dequeued_at);
-        let stored = result.inspect_err(|rejection| self.stats.count_rejected(rejection.code))?;
+        let stored = result.inspect_err(|failure| self.stats.count_rejected(failure.code()))?;
         for memory in [produced.memory, produced.growth].into_iter().flatten() {
             self.memory.hold(stored.next_offset, memory);
         }
@@ -469,70 +481,6 @@ impl Partition {
             produced.acks,
         );
         Ok(())
-    }
-
-    fn admit_and_append(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Rejection> {
-        self.fail_rolled_back();
-        self.check_order(|| sent.stamp())
-            .map_err(|code| Rejection::new(code, "an earlier batch was rejected"))?;
-        let admitted = self.admit(acks);
-        let admitted = admitted.map_err(|code| Rejection::new(code, admission_error_message(code)));
-        let result = admitted.and_then(|()| {
-            if !self.directory.borrow().accepts_produced(&self.log) {
-                return Err(self
-                    .directory()
-                    .rejection("is not keeping up with its writes"));
-            }
-            if self.tier().rejects_appends() {
-                self.tier().admit_with_backlog(sent)?;
-            }
-            if self.is_mirror.get() {
-                self.admit_to_mirror(sent)?;
-            }
-            if self.delays.is_some() {
-                self.admit_delayed(sent)?;
-            }
-            let now = clock::timestamp();
-            let check = |keys: Result<(), ErrorCode>| {
-                let message = "the topic is compacted, and a record has no key";
-                keys.map_err(|code| Rejection::new(code, message))
-            };
-            let appended = match sent {
-                BatchInput::Frame(chunks, keys) => {
-                    check(keys)?;
-                    self.log.append(now, chunks)
-                }
-                BatchInput::FrameInTransaction(chunks, keys, guard) => {
-                    check(keys)?;
-                    self.log.append_transactional(now, chunks, guard)
-                }
-                BatchInput::Batch(batch) => self.log.append_batch(now, std::slice::from_ref(batch)),
-                BatchInput::InTransaction(batch, guard) => {
-                    let batch = std::slice::from_ref(batch);
-                    self.log.append_transactional_batch(now, batch, guard)
-                }
-                BatchInput::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
-                BatchInput::Mirrored(batch, time) => self.log.append_mirrored(now, *batch, time),
-            };
-            let appended = appended.inspect_err(|error| self.count_rejected_producer(error));
-            match appended.map_err(|error| self.rejection(error.code(), error))? {
-                // The producer state still remembers the lost batch.
-                known if known.duplicate && self.is_lost_at(known.base_offset) => {
-                    let reason = "the batch was stored but has been lost to corruption";
-                    Err(self.rejection(ErrorCode::OutOfOrderSequenceNumber, reason))
-                }
-                appended => Ok(appended),
-            }
-        });
-        result.inspect_err(|rejection| {
-            // A Kafka batch that finds no room is kept by the caller and retried. A rejected frame
-            // goes back to its producer.
-            let stays_queued = matches!(sent, BatchInput::Batch(_) | BatchInput::InTransaction(..))
-                && rejection.code == ErrorCode::ThrottlingQuotaExceeded;
-            if !stays_queued {
-                self.record_rejected(|| sent.stamp(), rejection.code);
-            }
-        })
     }
 
     /// Counts a frame that was rejected before it reached the log.
@@ -613,21 +561,12 @@ impl Partition {
     /// Applies changed topic settings.
     pub(crate) fn apply_settings(&self, settings: Rc<TopicSettings>) {
         let min = settings.min_insync_replicas;
-        self.is_mirror.set(settings.mirror.is_some());
+        self.restrictions
+            .set(Restriction::Mirror, settings.mirror.is_some());
         self.log.apply_settings(settings);
         self.tier().schedule_link();
         self.record_deadline();
         self.handle_input(Input::MinInSync(min));
-    }
-}
-
-/// Returns the error message for a frame that is not admitted.
-fn admission_error_message(code: ErrorCode) -> &'static str {
-    match code {
-        ErrorCode::NotLeaderOrFollower => "this broker does not lead the partition",
-        ErrorCode::KafkaStorageError => "the log has failed, and no other replica can lead",
-        ErrorCode::NotEnoughReplicas => "fewer replicas are in sync than min.insync.replicas",
-        _ => "the partition is gone",
     }
 }
 

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use millrace_model::{ErrorCode, Offset, TierState};
 use millrace_replication::Rejection;
 
+use super::admission::Restriction;
 use super::{BatchInput, Partition};
 use crate::clock;
 
@@ -38,7 +39,6 @@ pub trait UploadTask: Any {
 pub(super) struct UploadLink {
     task: OnceCell<Rc<dyn UploadTask>>,
     comparison: Cell<Comparison>,
-    rejects_appends: Cell<bool>,
 }
 
 impl Drop for UploadLink {
@@ -127,12 +127,14 @@ impl<'a> Tier<'a> {
     }
 
     pub fn rejects_appends(self) -> bool {
-        self.link().rejects_appends.get()
+        self.partition.restrictions.contains(Restriction::Tiering)
     }
 
     /// Sets whether producers are rejected, and returns the previous value.
     pub fn set_rejects_appends(self, rejects: bool) -> bool {
-        self.link().rejects_appends.replace(rejects)
+        self.partition
+            .restrictions
+            .set(Restriction::Tiering, rejects)
     }
 
     /// Schedules maintenance, which links a tiered partition to the upload task.

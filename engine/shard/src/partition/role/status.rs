@@ -9,7 +9,8 @@ use millrace_replication::Rejection;
 use millrace_replication::partition::{Acks, Admission, Expansion, Replica};
 use millrace_runtime::sleep;
 
-use crate::partition::{Partition, admission_error_message};
+use crate::partition::Partition;
+use crate::partition::admission::admission_error_message;
 
 /// Maximum time for which producers wait for a leadership to begin, which takes about one write.
 const LEADERSHIP_TIMEOUT: Duration = Duration::from_millis(500);
