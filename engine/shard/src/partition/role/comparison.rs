@@ -22,7 +22,7 @@ impl Partition {
 
     /// Returns whether a leader has verified this log since it was opened.
     pub fn has_followed(&self) -> bool {
-        self.role.has_followed.get()
+        self.role.follower.has_followed()
     }
 
     /// Returns whether the log is read-only until a repair or a restart.

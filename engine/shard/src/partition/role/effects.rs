@@ -22,7 +22,7 @@ impl Partition {
                 let code = ErrorCode::NotLeaderOrFollower;
                 self.fail_above(Acks::All, Offset::ZERO, code);
                 self.fail_above(Acks::Leader, Offset::ZERO, code);
-                role.followers.borrow_mut().clear();
+                role.subscriptions.clear();
                 self.report_ends();
             }
             Effect::Propose(proposal) => self.context.propose(&self.weak_self, self.id, proposal),
@@ -31,9 +31,7 @@ impl Partition {
                 session,
                 message,
             } => {
-                if let Some((current, stream)) = role.followers.borrow().get(&to)
-                    && *current == session
-                {
+                if let Some(stream) = role.subscriptions.stream(to, session) {
                     stream.queue_message(self.id, session, message);
                 }
             }
@@ -44,8 +42,7 @@ impl Partition {
                 watermark,
                 class,
             } => {
-                if let Some((current, stream)) = role.followers.borrow().get(&to)
-                    && *current == session
+                if let Some(stream) = role.subscriptions.stream(to, session)
                     && let Some(partition) = self.weak_self.upgrade()
                 {
                     stream.send_frames(Job {
@@ -63,17 +60,17 @@ impl Partition {
                     "the leader's log has failed or is corrupt; this broker resigns as leader until it restarts"
                 );
                 self.context
-                    .resign(&self.weak_self, self.id, role.epoch.get());
+                    .resign(&self.weak_self, self.id, role.assigned.epoch());
             }
             Effect::SendToLeader { to, message } => {
                 if matches!(message, FollowerMessage::Subscribe { .. }) {
-                    role.stream.set(role.stream_class());
+                    role.follower.begin_session(role.stream_class());
                 }
                 self.context.send_to_leader(
                     &self.weak_self,
                     self.id,
                     to,
-                    role.stream.get(),
+                    role.follower.stream(),
                     message,
                 );
             }
@@ -90,13 +87,11 @@ impl Partition {
     fn report_ends(&self) {
         let ends = self.ends();
         self.role.reported_ends.set(ends);
-        self.role.inputs.borrow_mut().push_back(Input::Log(ends));
+        self.role.inputs.push_follow_up(Input::Log(ends));
     }
 
     fn append_incoming(&self) {
-        let incoming = self.role.incoming.borrow_mut().take();
-        let (run, permits) =
-            incoming.expect("an append is requested only after frames have arrived");
+        let (run, permits) = self.role.follower.take_frames();
         match self.log.append_replica(clock::timestamp(), &run) {
             Ok(()) => {
                 self.memory.hold(run.end(), permits.memory);
@@ -107,8 +102,7 @@ impl Partition {
             Err(error) => {
                 millrace_log::warn!(partition = self.name(), %error, "cannot store frames from the leader");
                 let failed = FollowerInput::AppendFailed(error.code());
-                let mut inputs = self.role.inputs.borrow_mut();
-                inputs.push_back(Input::Follower(failed));
+                self.role.inputs.push_follow_up(Input::Follower(failed));
             }
         }
         self.report_ends();

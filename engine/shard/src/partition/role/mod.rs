@@ -6,42 +6,48 @@
 //!
 //! **Invariant:** a leader's epoch has begun in the log before any frame is admitted in that epoch.
 
+mod assigned;
 mod comparison;
 mod difference;
 mod effects;
+mod follower;
+mod input_queue;
 mod recovery;
 mod removal;
 mod sessions;
 mod status;
+mod subscriptions;
 mod tiering;
 mod truncation;
 
 pub use recovery::BucketEnd;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
+use std::collections::BTreeMap;
 
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Timestamp};
 use millrace_replication::cluster;
 use millrace_replication::partition::{
-    Acks, Admission, BrokerStatus, Effect, FollowerInput, Input, Leader, LogEnds, LogView,
-    PullClass, Replica, Role, SessionId,
+    Acks, Admission, BrokerStatus, FollowerInput, Input, Leader, LogEnds, LogView, PullClass,
+    Replica, Role,
 };
-use millrace_runtime::collections::HashMap;
-use millrace_storage::{Latch, ReplicaRun};
+use millrace_storage::Latch;
 
 use super::Partition;
-use crate::partition::replicas::{FollowerStream, RunPermits, Snapshot, StreamClass, image};
+use crate::partition::replicas::{StreamClass, image};
 use crate::planted::{Planted, is_planted};
+use assigned::AssignedRole;
+use follower::FollowerState;
+use input_queue::InputQueue;
+use subscriptions::Subscriptions;
 
 /// The state of a partition's replica role.
 pub(super) struct RoleState {
     replica: RefCell<Option<Replica>>,
-    inputs: RefCell<VecDeque<Input>>,
-    effects: RefCell<Vec<Effect>>,
-    /// Whether the input queue is being drained.
-    busy: Cell<bool>,
+    inputs: InputQueue,
+    assigned: AssignedRole,
+    follower: FollowerState,
+    subscriptions: Subscriptions,
     /// The log's end offsets as last reported to the state machine.
     reported_ends: Cell<LogEnds>,
     /// Whether the state machine has been notified that the log accepts no more writes.
@@ -51,36 +57,10 @@ pub(super) struct RoleState {
     high_watermark: Cell<Offset>,
     /// The epoch in which this broker leads.
     leading_epoch: Cell<Option<LeaderEpoch>>,
-    /// Whether the log writes in bulk, because this follower is catching up.
-    in_bulk: Cell<bool>,
-    /// As a follower: the stream of the latest session.
-    stream: Cell<StreamClass>,
-    /// The latest leader epoch in the metadata.
-    epoch: Cell<LeaderEpoch>,
-    /// The latest leader epoch in which the metadata has marked the partition as recovering.
-    unclean_epoch: Cell<Option<LeaderEpoch>>,
-    /// Whether this is the only replica.
-    is_only_replica: Cell<bool>,
-    /// Whether the metadata lists this replica as in sync.
-    in_sync: Cell<bool>,
-    /// The in-sync and eligible replicas in the metadata, which have all committed records.
-    complete_replicas: RefCell<Vec<BrokerId>>,
-    /// Whether the metadata names this broker as the leader.
-    is_assigned_leader: Cell<bool>,
     /// See [`Replica::await_comparison`].
     awaits_comparison: Cell<bool>,
     /// The leader epoch whose recovery appends its markers only after that comparison.
     deferred_markers: Cell<Option<LeaderEpoch>>,
-    /// How often the pending truncation has been postponed.
-    postponements: Cell<u32>,
-    /// Whether a leader has verified this log since it was opened.
-    has_followed: Cell<bool>,
-    /// As a follower: the frames that belong to the current input, and their permits.
-    incoming: RefCell<Option<(ReplicaRun, RunPermits)>>,
-    /// As a follower: the producer state that belongs to the current input.
-    snapshot: Cell<Option<Box<Snapshot>>>,
-    /// As a leader: the latest subscription of each follower, and the stream that serves it.
-    followers: RefCell<HashMap<BrokerId, (SessionId, Rc<FollowerStream>)>>,
     /// Time of the state machine's next scheduled tick.
     tick_at: Cell<Option<Timestamp>>,
 }
@@ -89,29 +69,17 @@ impl RoleState {
     pub(super) fn new(high_watermark: Offset) -> Self {
         Self {
             replica: RefCell::default(),
-            inputs: RefCell::default(),
-            effects: RefCell::default(),
-            busy: Cell::new(false),
+            inputs: InputQueue::default(),
+            assigned: AssignedRole::default(),
+            follower: FollowerState::new(),
+            subscriptions: Subscriptions::default(),
             reported_ends: Cell::default(),
             failed: Cell::new(false),
             is_truncating: Cell::new(false),
             high_watermark: Cell::new(high_watermark),
             leading_epoch: Cell::new(None),
-            in_bulk: Cell::new(false),
-            stream: Cell::new(StreamClass::Live),
-            epoch: Cell::default(),
-            unclean_epoch: Cell::new(None),
-            is_only_replica: Cell::new(true),
-            in_sync: Cell::new(false),
-            complete_replicas: RefCell::default(),
-            is_assigned_leader: Cell::new(false),
             awaits_comparison: Cell::new(false),
             deferred_markers: Cell::new(None),
-            postponements: Cell::new(0),
-            has_followed: Cell::new(false),
-            incoming: RefCell::default(),
-            snapshot: Cell::default(),
-            followers: RefCell::default(),
             tick_at: Cell::new(None),
         }
     }
@@ -123,7 +91,7 @@ impl RoleState {
 
     /// Returns whether the metadata names this broker as the leader.
     pub(super) fn is_assigned_leader(&self) -> bool {
-        self.is_assigned_leader.get()
+        self.assigned.is_leader()
     }
 
     pub(super) fn is_truncating(&self) -> bool {
@@ -132,7 +100,7 @@ impl RoleState {
 
     /// Returns the stream on which this replica belongs as a follower.
     fn stream_class(&self) -> StreamClass {
-        match self.in_sync.get() || is_planted(Planted::CatchUpOnLiveStream) {
+        match self.assigned.is_in_sync() || is_planted(Planted::CatchUpOnLiveStream) {
             true => StreamClass::Live,
             false => StreamClass::CatchUp,
         }
@@ -150,16 +118,13 @@ impl Partition {
     ) {
         let assignment = image::assignment(state);
         self.context.broker_epoch.set(broker_epoch);
-        let is_only_replica = assignment.replicas.len() == 1;
-        self.role.is_only_replica.set(is_only_replica);
+        let assigned = &self.role.assigned;
+        let was_in_sync = assigned.is_in_sync();
+        assigned.update(self.context.broker, &assignment, state);
+        let in_sync = assigned.is_in_sync();
         let min_in_sync = self.log.settings().min_insync_replicas as usize;
         self.repair
             .assign(self.context.broker, &assignment, state, min_in_sync);
-        self.role
-            .complete_replicas
-            .replace([&state.in_sync[..], &state.eligible].concat());
-        let is_assigned_leader = assignment.leader == Some(self.context.broker);
-        self.role.is_assigned_leader.set(is_assigned_leader);
         if self.role.replica.borrow().is_none() {
             let ends = self.ends();
             let view = LogView::new(ends, self.log.leader_epochs());
@@ -180,14 +145,7 @@ impl Partition {
                 replica.share_in_sync();
             }
         }
-        let epoch = self.role.epoch.get().max(assignment.leader_epoch);
-        self.role.epoch.set(epoch);
-        if state.recovery == cluster::LeaderRecovery::Recovering {
-            self.role.unclean_epoch.set(Some(state.leader_epoch));
-        }
-        let in_sync = assignment.in_sync.contains(&self.context.broker);
-        let was_in_sync = self.role.in_sync.replace(in_sync);
-        if !is_only_replica {
+        if !self.is_only_replica() {
             self.repair
                 .handover
                 .borrow_mut()
@@ -197,7 +155,7 @@ impl Partition {
         self.handle_input(Input::Assigned(assignment));
         self.configure_log();
         if was_in_sync != in_sync {
-            if self.role.stream.get() != self.role.stream_class() {
+            if self.role.follower.stream() != self.role.stream_class() {
                 self.handle_input(Input::Follower(FollowerInput::Resubscribe));
             }
             // Wake the consumers that read from this follower.
@@ -221,7 +179,7 @@ impl Partition {
     /// Feeds an input to the state machine and settles the affected frames.
     pub fn handle_input(&self, input: Input) {
         self.input(input);
-        if !self.role.busy.get() {
+        if !self.role.inputs.is_draining() {
             self.settle();
         }
     }
@@ -229,7 +187,7 @@ impl Partition {
     /// Restarts the state machine if it had failed.
     pub(super) fn restart_after_repair(&self) {
         // A leader cannot resume an epoch in which it has written, so it waits for the next one.
-        let has_led = self.role.is_assigned_leader.get()
+        let has_led = self.role.assigned.is_leader()
             && self.log.leader_epochs().latest() == Some(self.leader_epoch());
         if (!has_led || self.is_only_replica()) && self.role.failed.replace(false) {
             self.repair.handover.borrow_mut().finish();
@@ -277,16 +235,12 @@ impl Partition {
         if role.replica.borrow().is_none() {
             return;
         }
-        role.inputs.borrow_mut().push_back(input);
-        if role.busy.replace(true) {
+        let Some(mut effects) = role.inputs.push(input) else {
             return;
-        }
+        };
         let was_waiting = self.is_new_companion() && self.awaits_subscription();
-        let mut effects = std::mem::take(&mut *role.effects.borrow_mut());
         let now = self.now();
-        loop {
-            let next = role.inputs.borrow_mut().pop_front();
-            let Some(input) = next else { break };
+        while let Some(input) = role.inputs.pop() {
             if let Some(replica) = role.replica.borrow_mut().as_mut() {
                 replica.handle(now, input, &mut effects);
             }
@@ -295,8 +249,7 @@ impl Partition {
                 self.execute(effect);
             }
         }
-        *role.effects.borrow_mut() = effects;
-        role.busy.set(false);
+        role.inputs.finish(effects);
         self.schedule_wake();
         if self.shares_in_sync() {
             self.expand_shared_in_sync();
@@ -328,9 +281,11 @@ impl Partition {
                     (leadership.then_some(leader.epoch()), false)
                 }
                 Role::Follower(follower) => {
-                    role.has_followed.update(|it| it || follower.is_pulling());
+                    if follower.is_pulling() {
+                        role.follower.record_followed();
+                    }
                     // A delayed write would occupy the catch-up window, and bulk writes are not delayed.
-                    let is_paced = role.stream.get() == StreamClass::CatchUp;
+                    let is_paced = role.follower.stream() == StreamClass::CatchUp;
                     let must_not_delay = is_paced && self.log.settings().write_caching;
                     (
                         None,
@@ -341,13 +296,13 @@ impl Partition {
             };
             (leadership, in_bulk, replica.high_watermark())
         };
-        if role.in_bulk.replace(in_bulk) != in_bulk {
+        if role.follower.set_bulk_writes(in_bulk) {
             self.log.set_bulk_writes(in_bulk);
             self.log.set_catching_up(false);
         }
         if in_bulk {
             // Producers wait for a follower in the ISR, however far behind it is.
-            self.log.set_catching_up(!role.in_sync.get());
+            self.log.set_catching_up(!role.assigned.is_in_sync());
         }
         let moved = role.high_watermark.replace(high_watermark) != high_watermark;
         let has_role_changed = role.leading_epoch.replace(leadership) != leadership;
@@ -356,7 +311,7 @@ impl Partition {
         {
             millrace_log::error!(partition = self.name(), %error, "this broker cannot lead");
             role.leading_epoch.set(None);
-            role.inputs.borrow_mut().push_back(Input::LogFailed);
+            role.inputs.push_follow_up(Input::LogFailed);
         }
         // A sole replica's high watermark follows the log, which sends its own notifications.
         if has_role_changed || moved && !self.is_only_replica() {

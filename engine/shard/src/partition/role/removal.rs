@@ -247,7 +247,7 @@ impl Partition {
 
     /// An in-sync follower would have had to confirm its records, and its leader would have them.
     fn unless_uncommitted(&self, backup: Backup) -> Option<Backup> {
-        let is_following = self.role.in_sync.get() && !self.role.is_assigned_leader();
+        let is_following = self.role.assigned.is_in_sync() && !self.role.is_assigned_leader();
         let is_verified = is_following && !self.awaits_comparison();
         Some(backup).filter(|it| it.is_committed || !is_verified)
     }
@@ -256,7 +256,7 @@ impl Partition {
     fn may_be_lost(&self, epochs: RangeInclusive<LeaderEpoch>) -> bool {
         let replicas = self.context.other_replicas.get();
         // The mark of an unclean election reaches the metadata after the election itself.
-        self.role.unclean_epoch.get() > Some(*epochs.start())
+        self.role.assigned.unclean_epoch() > Some(*epochs.start())
             || EpochSkip::may_separate(*epochs.start(), self.leader_epoch())
             || replicas.is_some_and(|it| it.may_have_lost(self.id, &epochs))
     }
@@ -348,8 +348,7 @@ impl Partition {
     /// up the common records in between, to copy them again.
     fn whole_segments_from(&self, offset: Offset) -> Result<Offset, Latch> {
         let start = self.log.segment_start(offset);
-        let complete = self.role.complete_replicas.borrow();
-        let may_be_elected = complete.contains(&self.context.broker);
+        let may_be_elected = self.role.assigned.is_complete(self.context.broker);
         match start == offset || !may_be_elected {
             true => Ok(start),
             false => Err(Latch::Full),

@@ -27,14 +27,10 @@ impl Partition {
             let deliver = || self.handle_input(Input::FromFollower { from, message });
             return self.context.follower_waits.attribute(from, deliver);
         };
-        {
-            let mut followers = self.role.followers.borrow_mut();
-            match followers.get(&from) {
-                Some((current, _)) if *current >= session => return,
-                _ => followers.insert(from, (session, Rc::clone(stream))),
-            };
+        if !self.role.subscriptions.subscribe(from, session, stream) {
+            return;
         }
-        let compacted_end = match self.role.complete_replicas.borrow().contains(&from) {
+        let compacted_end = match self.role.assigned.is_complete(from) {
             true => Offset::ZERO,
             false => self.log.compacted_end(),
         };
@@ -50,7 +46,7 @@ impl Partition {
     /// Ends all replication sessions of a closed partition, as leader and as follower.
     pub(in crate::partition) fn end_sessions(&self) {
         self.watchers.notify_all(self.id);
-        self.role.followers.borrow_mut().clear();
+        self.role.subscriptions.clear();
         if let Some(replica) = self.role.replica.borrow().as_ref() {
             self.context.forget(self.id, replica.session());
         }
@@ -63,29 +59,15 @@ impl Partition {
         stream: &Rc<FollowerStream>,
         session: SessionId,
     ) -> bool {
-        let followers = self.role.followers.borrow();
+        let current = self.role.subscriptions.stream(from, session);
         self.is_leader()
             && self.closed.raised().is_none()
-            && followers
-                .get(&from)
-                .is_some_and(|(current, current_stream)| {
-                    *current == session && Rc::ptr_eq(current_stream, stream)
-                })
+            && current.is_some_and(|it| Rc::ptr_eq(&it, stream))
     }
 
     /// Handles the end of a follower's stream.
     pub(crate) fn stream_lost(&self, from: BrokerId, stream: &Rc<FollowerStream>) {
-        let lost = {
-            let mut followers = self.role.followers.borrow_mut();
-            let is_this = |(_, current_stream): &(SessionId, _)| Rc::ptr_eq(current_stream, stream);
-            let lost = followers.get(&from).filter(|served| is_this(served));
-            let lost = lost.map(|(session, _)| *session);
-            if lost.is_some() {
-                followers.remove(&from);
-            }
-            lost
-        };
-        if let Some(session) = lost {
+        if let Some(session) = self.role.subscriptions.remove(from, stream) {
             let code = ErrorCode::RequestTimedOut;
             let failed = LeaderInput::SendingFailed {
                 to: from,
@@ -110,20 +92,20 @@ impl Partition {
             epochs: run.epochs().to_vec(),
             watermark,
         };
-        *self.role.incoming.borrow_mut() = Some((run, permits));
         let message = LeaderMessage::Frames(header);
-        self.handle_input(Input::Follower(FollowerInput::Message { session, message }));
-        // Drop the frames if the state machine did not append them.
-        self.role.incoming.borrow_mut().take();
+        let input = Input::Follower(FollowerInput::Message { session, message });
+        self.role
+            .follower
+            .with_frames(run, permits, || self.handle_input(input));
     }
 
     /// Handles the leader's request to restart the log from a snapshot.
     pub(crate) fn restore(&self, session: SessionId, snapshot: Snapshot) {
         let log_start = snapshot.offset();
-        self.role.snapshot.set(Some(Box::new(snapshot)));
         let message = LeaderMessage::OutOfRange { log_start };
-        self.handle_input(Input::Follower(FollowerInput::Message { session, message }));
-        // Drop the snapshot if the state machine did not reset the log.
-        self.role.snapshot.set(None);
+        let input = Input::Follower(FollowerInput::Message { session, message });
+        self.role
+            .follower
+            .with_snapshot(snapshot, || self.handle_input(input));
     }
 }

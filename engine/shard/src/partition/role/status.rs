@@ -25,7 +25,7 @@ impl Partition {
     /// begun because writes are still in flight.
     pub fn is_about_to_lead(&self) -> bool {
         let is_lost = self.role.failed.get() || self.closed.raised().is_some();
-        self.role.is_assigned_leader.get() && !self.is_leader() && !is_lost
+        self.role.assigned.is_leader() && !self.is_leader() && !is_lost
     }
 
     /// Waits until a pending leadership has begun or been abandoned, for at most [`LEADERSHIP_TIMEOUT`].
@@ -61,7 +61,7 @@ impl Partition {
     fn not_leader_error(&self) -> ErrorCode {
         // If the metadata still names this broker, no other replica was in sync when the log
         // failed.
-        match self.role.failed.get() && self.role.is_assigned_leader.get() {
+        match self.role.failed.get() && self.role.assigned.is_leader() {
             true => ErrorCode::KafkaStorageError,
             false => ErrorCode::NotLeaderOrFollower,
         }
@@ -74,12 +74,12 @@ impl Partition {
 
     /// Returns the latest leader epoch in the metadata, regardless of which broker leads.
     pub fn leader_epoch(&self) -> LeaderEpoch {
-        self.role.epoch.get()
+        self.role.assigned.epoch()
     }
 
     /// Returns whether this is the only replica.
     pub fn is_only_replica(&self) -> bool {
-        self.role.is_only_replica.get()
+        self.role.assigned.is_only_replica()
     }
 
     /// Checks whether a frame may be appended.
@@ -193,7 +193,7 @@ impl Partition {
 
     /// Returns the followers that have caught up in this log, if it can propose them immediately.
     pub(in crate::partition) fn expansion(&self) -> Option<Expansion> {
-        if self.role.busy.get() || self.closed.raised().is_some() {
+        if self.role.inputs.is_draining() || self.closed.raised().is_some() {
             return None;
         }
         let replica = self.role.replica.borrow();
@@ -202,6 +202,6 @@ impl Partition {
 
     /// Returns whether this broker leads after an unclean election.
     pub fn is_unclean_leader(&self) -> bool {
-        self.is_leader() && self.role.unclean_epoch.get() == self.leading_epoch()
+        self.is_leader() && self.role.assigned.unclean_epoch() == self.leading_epoch()
     }
 }

@@ -12,9 +12,10 @@ use crate::partition::replicas::FollowerStream;
 impl Tier<'_> {
     /// Sends the log's tier state to the followers, if this broker is the leader.
     pub(crate) fn announce(self) {
-        for (follower, (session, stream)) in self.partition.role.followers.borrow().iter() {
-            self.send_state(*follower, *session, stream);
-        }
+        self.partition
+            .role
+            .subscriptions
+            .for_each(|follower, session, stream| self.send_state(follower, session, stream));
     }
 
     /// Returns whether the log has had records in the bucket. A log whose `log-start` file was
@@ -44,13 +45,7 @@ impl Tier<'_> {
     /// bucket has, or it lacks records that the bucket does not have.
     pub(super) fn needs_restart(self, follower: BrokerId, position: Position) -> bool {
         let tier = self.partition.log.tier();
-        if self
-            .partition
-            .role
-            .complete_replicas
-            .borrow()
-            .contains(&follower)
-        {
+        if self.partition.role.assigned.is_complete(follower) {
             return false;
         }
         match position.end {

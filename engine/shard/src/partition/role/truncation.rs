@@ -33,7 +33,7 @@ impl Partition {
             return;
         };
         self.role.is_truncating.set(true);
-        let snapshot = self.role.snapshot.take();
+        let snapshot = self.role.follower.take_snapshot();
         let task = async move {
             partition
                 .truncate_until_done(cut, snapshot.as_deref())
@@ -42,7 +42,7 @@ impl Partition {
         let task = named(Work::WriteLog.on(self.id), task);
         let class = match cut {
             // It may read the whole log first.
-            Truncation::Reset(_) if !self.role.in_sync.get() => Class::CatchUp,
+            Truncation::Reset(_) if !self.role.assigned.is_in_sync() => Class::CatchUp,
             _ => Class::Foreground,
         };
         spawn(class, task).detach();
@@ -73,8 +73,7 @@ impl Partition {
             match (done, truncation) {
                 (Ok(true), _) => break,
                 (Ok(false), _) => {
-                    self.role.postponements.update(|it| it.saturating_add(1));
-                    if self.role.postponements.get() == WARN_AFTER_POSTPONEMENTS {
+                    if self.role.follower.postpone_truncation() == WARN_AFTER_POSTPONEMENTS {
                         millrace_log::warn!(
                             partition = self.name(),
                             "the replica stays out of sync until its leader responds to a comparison of their logs"
@@ -125,7 +124,7 @@ impl Partition {
             Some(Snapshot::Deleted(_)) | None => "truncated the log",
         };
         millrace_log::info!(partition = self.name(), end = %self.log.accepted_end(), "{action}");
-        self.role.postponements.set(0);
+        self.role.follower.record_truncated();
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();
