@@ -25,14 +25,11 @@ const ALIASES: &[(&str, &str)] = &[
     ("JournalOutlivesCut", "JournalOutlivesTruncation"),
     ("JournaledTakenBack", "JournaledFramesRolledBack"),
     ("LastLettersIgnored", "DuplicateDeadLetters"),
-    ("LateAnswerCounts", "LateResponseApplied"),
     ("LeaverVotes", "DecommissionedBrokerVotes"),
     ("PauseWithoutEnd", "ExpiredBackoffKept"),
     ("QuietCountsAsLag", "IdleTimeCountsAsLag"),
     ("RefusedMarkerIsDone", "RejectedMarkerNotRetried"),
-    ("TakenBackCounts", "RolledBackCountsAsStored"),
     ("TakenBackFromReplicas", "ReplicatedFramesRolledBack"),
-    ("UntoldWaiters", "UnnotifiedWaiters"),
 ];
 
 macro_rules! places {

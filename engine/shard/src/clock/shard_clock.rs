@@ -11,7 +11,6 @@ use millrace_model::{Now, Timestamp};
 
 use super::expiry::{ExpiryClock, Sample};
 use crate::notice::{Notified, Notify};
-use crate::planted::{Planted, is_planted};
 
 /// A shard reuses the lag for this long unless it sees a step, so that requests take no lock.
 const MAX_LAG_AGE: Duration = Duration::from_millis(100);
@@ -68,11 +67,6 @@ impl ShardClock {
         let (lag_ms, now) = match self.lag.get().filter(is_current) {
             Some((lag_ms, _)) => (lag_ms, now),
             None => self.update(|_| ()).1,
-        };
-        let lag_ms = if is_planted(Planted::ExpiryByWallClock) {
-            0
-        } else {
-            lag_ms
         };
         let uptime = now.monotonic.saturating_duration_since(self.started_at) + super::offset();
         let wall = super::adjust(now.wall_ms);

@@ -12,7 +12,6 @@ use millrace_replication::partition::{Expansion, Input, LeaderInput};
 use millrace_runtime::sleep;
 
 use super::Partition;
-use crate::planted::{Planted, is_planted};
 
 /// Maximum time for which the first write to a new companion waits for followers to open it.
 const FOLLOWER_OPEN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -45,8 +44,7 @@ impl Partition {
     /// Sets the companions of this log's topic. Must precede the [`Self::apply_assignment`] call for the
     /// same metadata image.
     pub(crate) fn set_companions(&self, companions: Companions) {
-        if !is_planted(Planted::JoinWithOneLog) && self.companions.replace(companions) != companions
-        {
+        if self.companions.replace(companions) != companions {
             self.context.sharing_logs.insert(self);
         }
     }
@@ -88,9 +86,7 @@ impl Partition {
             return;
         };
         for log in self.all_logs().flatten() {
-            if log.id == self.id || !is_planted(Planted::JoinCountedInOneLog) {
-                log.input(Input::Leader(LeaderInput::Expand(expansion.clone())));
-            }
+            log.input(Input::Leader(LeaderInput::Expand(expansion.clone())));
         }
     }
 

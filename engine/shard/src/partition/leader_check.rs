@@ -14,7 +14,6 @@ use millrace_storage::{ChangeError, CopyRequest};
 use super::repair::while_needed;
 use super::{OtherReplicas, Partition, RESTART_TIMEOUT};
 use crate::budget::{MemoryBudget, Permit};
-use crate::planted::{Planted, is_planted};
 
 /// Exceeds the sum of the leader's timeouts: in a rebuild, for an out-of-sync replica, and in a skip.
 const REPAIR_TIMEOUT: Duration = RESTART_TIMEOUT.saturating_mul(4);
@@ -73,8 +72,7 @@ impl Partition {
         from: Offset,
         is_needed: &dyn Fn() -> bool,
     ) -> Result<Option<LeaderCopy>, ChangeError> {
-        let replicas = self.context.other_replicas.get();
-        let Some(replicas) = replicas.filter(|_| !is_planted(Planted::LeaderCopyNotChecked)) else {
+        let Some(replicas) = self.context.other_replicas.get() else {
             return Ok(Some(LeaderCopy::Readable { start: from }));
         };
         // Only a partly recovered log must be read for this.

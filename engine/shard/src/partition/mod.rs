@@ -72,7 +72,6 @@ use crate::lane::{LaneSlot, Settle};
 use crate::metrics::{ShardMetrics, Stage};
 use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
-use crate::planted::{Planted, is_planted};
 use crate::trace::{Reception, Trace};
 pub use admission::AppendFailure;
 use admission::{Restriction, Restrictions};
@@ -404,10 +403,6 @@ impl Partition {
     /// Closes the partition for all users. Produce requests that still wait fail, because no
     /// further replica progress will arrive.
     pub fn close(&self, reason: ErrorCode) {
-        if is_planted(Planted::UnnotifiedWaiters) {
-            self.closed.raise(reason);
-            return self.end_sessions();
-        }
         self.settle();
         self.closed.raise(reason);
         for acks in [Acks::All, Acks::Leader] {
@@ -515,7 +510,7 @@ impl Partition {
     /// Fails the unwritten frames that a full disk has rolled back, before the log can assign their
     /// offsets again.
     fn fail_rolled_back(&self) {
-        if self.log.is_latched() && !is_planted(Planted::RolledBackCountsAsStored) {
+        if self.log.is_latched() {
             self.settle();
         }
     }

@@ -14,7 +14,6 @@ use super::other_copies::RESTART_TIMEOUT;
 use super::repair::while_needed;
 use super::{Partition, RepairAction, Sources, skip_damage};
 use crate::metrics::Counter;
-use crate::planted::{Planted, is_planted};
 
 /// The bounds of the pause between attempts, each of which reads a segment.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -27,8 +26,7 @@ impl Partition {
     fn sources(&self) -> Option<Sources> {
         let replicas = Rc::clone(self.context.other_replicas.get()?);
         let has_sources = !self.is_only_replica() || self.log.settings().tiers();
-        (has_sources && !is_planted(Planted::DamageNotRebuilt))
-            .then(|| Sources::new(replicas, self.id, Rc::clone(&self.repair.outages)))
+        has_sources.then(|| Sources::new(replicas, self.id, Rc::clone(&self.repair.outages)))
     }
 
     /// Returns the start of the leader's local log, or `None` if it cannot be asked.
@@ -114,10 +112,7 @@ impl Partition {
                 Err(error) => {
                     millrace_log::warn!(partition = self.name(), %error, "cannot rebuild a damaged segment");
                     let may_be_temporary = matches!(error, ChangeError::Disk(it) if !it.is_full());
-                    if may_be_temporary
-                        && disk_retries < MAX_DISK_RETRIES
-                        && !is_planted(Planted::RepairNotRetried)
-                    {
+                    if may_be_temporary && disk_retries < MAX_DISK_RETRIES {
                         disk_retries += 1;
                         self.settle();
                         self.write();

@@ -14,7 +14,6 @@ use crate::budget::Permit;
 use crate::clock;
 use crate::lane::Outcome;
 use crate::metrics::Stage;
-use crate::planted::{Planted, is_planted};
 
 impl Partition {
     /// Reports the result of every frame whose outcome is known.
@@ -25,11 +24,7 @@ impl Partition {
         if high_watermark < own_end {
             self.waiting.record_durable(own_end, now);
         }
-        let replicated_end = match is_planted(Planted::AckOfLeaderAlone) {
-            true => own_end,
-            false => high_watermark,
-        };
-        for (acks, end) in [(Acks::All, replicated_end), (Acks::Leader, own_end)] {
+        for (acks, end) in [(Acks::All, high_watermark), (Acks::Leader, own_end)] {
             while let Some(frame) = self.waiting.pop_below(acks, end) {
                 self.acknowledge(frame, acks, now);
             }

@@ -16,7 +16,6 @@ use millrace_wire::LogDescription;
 
 use super::RepairAction;
 use super::outages::{Failure, Outages};
-use crate::planted::{Planted, is_planted};
 
 /// A failed attempt starts its segment over, so a replica that fails now and then could never supply
 /// a large one. A read is therefore repeated for this long.
@@ -94,7 +93,7 @@ impl ReplicaSource for Sources {
     }
 
     fn has_temporary_failure(&self) -> bool {
-        self.has_temporary_failure.get() && !is_planted(Planted::RepairNotRetried)
+        self.has_temporary_failure.get()
     }
 }
 

@@ -23,7 +23,6 @@ use millrace_runtime::collections::HashSet;
 use super::Shard;
 use super::opening::remove_files_in;
 use crate::partition::{Directory, Partition};
-use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
 /// Fewer partitions than this are always looked up individually.
@@ -97,7 +96,7 @@ impl Shard {
     /// Returns whether the metadata assigns a log to this broker, or records a deletion or
     /// reassignment that is newer than the log.
     pub(super) async fn is_explained(&self, directory: &Directory, log: LogId) -> bool {
-        if self.metadata.has_replica(log) || is_planted(Planted::UnknownLogsRemoved) {
+        if self.metadata.has_replica(log) {
             return true;
         }
         match self.removed_at(log) {

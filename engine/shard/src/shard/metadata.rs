@@ -22,7 +22,6 @@ use millrace_runtime::sleep;
 
 use super::dynamic;
 use crate::notice::Notify;
-use crate::planted::{Planted, is_planted};
 
 /// How long producers wait for a leadership handover to this broker. A handover takes about 50 ms.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -287,9 +286,7 @@ fn find(cluster: &Cluster, log: LogId) -> Result<(&ClusterTopic, &Partition), Re
 
 /// Returns whether a partition must not be served until its leader has recovered.
 pub fn needs_recovery(topic: &ClusterTopic, state: &Partition) -> bool {
-    state.recovery == LeaderRecovery::Recovering
-        && topic.is_tiered()
-        && !is_planted(Planted::UncleanLeaderSkipsClaim)
+    state.recovery == LeaderRecovery::Recovering && topic.is_tiered()
 }
 
 /// Rejects a request for a partition whose leader has not recovered.

@@ -24,7 +24,6 @@ use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::FindPartition;
 use crate::partition::{Comparison, Directory, Partition, RepairAction, partition_name};
-use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
 /// How often a removal checks whether the last reference to a log is gone. Users are notified
@@ -468,7 +467,7 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
         // The partition was removed in the meantime, and opening may have recreated its log.
         return Box::pin(finish_removal(&shard, id)).await;
     }
-    if has_failed && !is_planted(Planted::FailedOpeningForgotten) {
+    if has_failed {
         // Retry here, because no client request triggers the opening of a follower.
         sleep(RETRY_AFTER).await;
         return shard.open_if_replicated(id);

@@ -18,7 +18,6 @@ use millrace_wire::{Relayed, Request, Response, TransactionRequest, TransactionR
 
 use super::Shard;
 use crate::peers::{Peers, unexpected_response};
-use crate::planted::{Planted, is_planted};
 
 /// How long a request waits for a connection before it takes another route.
 const CONNECT_WAIT: Duration = Duration::from_millis(250);
@@ -75,7 +74,7 @@ impl Shard {
         request: TransactionRequest,
     ) -> Result<TransactionResponse, Rejection> {
         let peers = self.other_brokers()?;
-        if !is_connected(peers, broker, shard).await && !is_planted(Planted::NoRelay) {
+        if !is_connected(peers, broker, shard).await {
             for (relay, relay_shard) in self.relays(broker) {
                 if !is_connected(peers, relay, relay_shard).await {
                     continue;
@@ -111,7 +110,7 @@ impl Shard {
     #[boxed]
     pub async fn relay_for(&self, broker: BrokerId, shard: ShardId) -> Option<(BrokerId, ShardId)> {
         let peers = self.peers()?;
-        if is_connected(peers, broker, shard).await || is_planted(Planted::NoRelay) {
+        if is_connected(peers, broker, shard).await {
             return None;
         }
         for (relay, relay_shard) in self.relays(broker) {

@@ -17,7 +17,6 @@ use super::replica_streams::{PeerStream, StreamEnds};
 use crate::partition::replicas::{Link, ReplicaContext, ReplicaContextParts, image};
 use crate::partition::{Partition, partition_name};
 use crate::peers::Peers;
-use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
 impl Shard {
@@ -59,10 +58,7 @@ impl Shard {
             },
             throttle: Arc::clone(&self.throttle),
             metrics: self.metrics.clone(),
-            budget: match is_planted(Planted::SharedMemory) {
-                true => self.budget().clone(),
-                false => self.budgets.new_follower_budget(),
-            },
+            budget: self.budgets.new_follower_budget(),
             schedule_maintenance: Box::new({
                 let shard = shard.clone();
                 move |log, deadline| {

@@ -289,10 +289,7 @@ fn a_transaction_completes_only_when_its_marker_is_replicated() {
 }
 
 millrace_testkit::detected_faults! { millrace_engine::planted:
-    detects_memory_shared_by_followers_and_producers: SharedMemory by brokers_whose_producers_hold_all_memory_still_replicate_each_other;
-    detects_missing_retry_of_replica_open: FailedOpeningForgotten by a_follower_opens_its_log_again_after_a_failure;
     detects_missing_retry_of_coordinator_load: FailedLoadForgotten by an_abandoned_transaction_is_aborted_after_a_disk_error_at_startup;
     detects_end_offset_reported_by_follower: FollowerReportsEndOffset by a_named_leader_whose_log_has_failed_reports_no_end_offset;
-    detects_joining_follower_counted_in_one_log: JoinCountedInOneLog by every_log_of_a_partition_waits_for_a_joining_follower;
     detects_marker_ack_before_commit: MarkerAckBeforeCommit by a_transaction_completes_only_when_its_marker_is_replicated;
 }

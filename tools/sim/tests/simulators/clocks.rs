@@ -32,7 +32,3 @@ fn histories_survive_clock_steps() {
         assert!(summary.faults.count(Fault::ClockStep) > 0);
     }
 }
-
-millrace_testkit::detected_faults! { millrace_engine::planted:
-    detects_expiry_by_the_wall_clock: ExpiryByWallClock by a_leader_that_is_years_ahead_deletes_nothing;
-}

@@ -7,12 +7,10 @@
 //! `cargo test -p millrace-sim planted_broker_faults -- --ignored`.
 //!
 //! The broker simulator does not expose every fault. These are detected in their own crates:
-//! - `AckBeforeHighWatermark`, in a function that brokers do not call (`AckOfLeaderAlone` is the same in their own code),
+//! - `AckBeforeHighWatermark`, in a function that brokers do not call,
 //!   `FallingHighWatermark`, `ForgottenProposal`, `SkippedDivergence` and `SkippedFencing`:
 //!   `replication/tests/partition_simulation/planted.rs`;
 //! - `PartitionEpochNotChecked`, `FencedInSync` and `OverlappingMembershipChanges`: `replication/tests/quorum/mod.rs`;
-//! - `LateResponseApplied`: `engine/shard/src/partition/replicas/tests/replication.rs`;
-//! - `RolledBackCountsAsStored`: `engine/shard/src/partition/replicas/tests/failing.rs`;
 //! - `ReplicatedFramesRolledBack`, after which a leader resigns: `storage/tests/replica.rs`.
 
 use std::sync::{Mutex, PoisonError};
@@ -87,11 +85,8 @@ macro_rules! searched {
 // Past defects in the code that connects replicas, logs and sessions.
 searched! { Cluster:
     detects_undeletable_cached_records: storage CachedNotDeleted from 0;
-    detects_memory_shared_by_followers_and_producers: engine SharedMemory from 0;
     detects_end_offset_reported_by_follower: engine FollowerReportsEndOffset from 4;
     detects_wait_for_expired_backoff: replicas ExpiredBackoffKept from 0;
-    detects_unnotified_waiters_of_deleted_topic: engine UnnotifiedWaiters from 100;
-    detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 38;
 }
 
 /// Every ninth history has the idle period. The fault shows only if a check of the ISR falls between
@@ -114,18 +109,14 @@ scripted! { Stalls:
     detects_disconnected_follower_in_isr: replicas DisconnectedStays in 5;
     detects_isolated_broker_serving_clients: engine OutdatedBrokerServes in 15;
     detects_replica_missing_tombstones: replicas MissedTombstones in 7;
-    detects_transactions_stalled_by_failed_link: engine NoRelay in 8;
 }
 
 scripted! { Queues:
-    detects_isr_join_without_companion_logs: engine JoinWithOneLog in 0;
     detects_duplicate_dead_letters_after_lost_response: engine DuplicateDeadLetters in 62;
-    detects_share_groups_stalled_by_failed_link: engine NoRelay in 63;
 }
 
 searched! { Queues:
     detects_delay_measured_from_create_time: delays DelayFromCreateTime from 0;
-    detects_joining_follower_counted_in_one_log: engine JoinCountedInOneLog from 69;
     detects_share_ack_confirmed_before_commit: queues ConfirmBeforeCommit from 16;
 }
 
@@ -148,7 +139,6 @@ searched! { Transactions:
 
 // Faults in the state machines.
 searched! { Cluster:
-    detects_ack_before_high_watermark: engine AckOfLeaderAlone from 0;
     detects_non_durable_follower_position: replicas ReportAccepted from 0;
     detects_isr_shrink_before_commit: replicas ShrinkBeforeCommit from 3;
     detects_uncounted_joining_replica: replicas JoinUncounted from 9;

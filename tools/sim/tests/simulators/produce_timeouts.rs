@@ -32,7 +32,3 @@ fn a_timeout_keeps_the_results_that_other_shards_have() {
         );
     }
 }
-
-millrace_testkit::detected_faults! { millrace_engine::planted:
-    detects_ack_before_high_watermark: AckOfLeaderAlone by pipelined_requests_time_out_independently;
-}

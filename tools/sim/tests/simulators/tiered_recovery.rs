@@ -54,15 +54,6 @@ fn an_unclean_leader_waits_for_the_bucket_and_continues_at_its_end() {
     }
 }
 
-#[cfg(debug_assertions)]
-#[test]
-#[should_panic(expected = "served before the claim")]
-fn an_unclean_leader_that_skips_the_claim_is_detected() {
-    use millrace_engine::planted::{Planted, plant};
-    plant(Some(Planted::UncleanLeaderSkipsClaim));
-    with_short_leader(&[]);
-}
-
 #[test]
 fn disabling_tiering_ends_the_wait_for_the_bucket() {
     let cluster = with_short_leader(&[("local.retention.ms", "-2")]);

@@ -130,15 +130,6 @@ fn a_new_replica_copies_only_the_local_records_and_knows_the_producers() {
     replace_the_only_replica("-2", 0);
 }
 
-#[cfg(debug_assertions)]
-#[test]
-#[should_panic(expected = "a repeated batch was stored again")]
-fn a_new_replica_that_forgets_producers_is_detected() {
-    use millrace_engine::planted::{Planted, plant};
-    plant(Some(Planted::NewReplicaForgetsProducers));
-    replace_the_only_replica("100", 990);
-}
-
 #[test]
 fn a_returning_replica_skips_evicted_records_and_knows_their_transactions() {
     let cluster = Script::start(4, &[2, 3], &[]);

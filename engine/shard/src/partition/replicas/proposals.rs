@@ -22,7 +22,6 @@ use millrace_replication::partition::{
 use millrace_runtime::{Class, fault_point, spawn};
 
 use crate::partition::Partition;
-use crate::planted::{Planted, is_planted};
 
 /// Maximum number of partitions in one command, about 100 KiB of the metadata log.
 const PARTITIONS_PER_COMMAND: usize = 1000;
@@ -160,9 +159,7 @@ fn notify(queued: &QueuedProposal, outcome: Result<PartitionOutcome, ErrorCode>)
     // Each leadership numbers its proposals from 1, so a late response must not reach the next one.
     let proposed_in = Some(queued.proposal.leader_epoch);
     let partition = queued.partition.upgrade();
-    let is_current = |partition: &Rc<Partition>| {
-        partition.leading_epoch() == proposed_in || is_planted(Planted::LateResponseApplied)
-    };
+    let is_current = |partition: &Rc<Partition>| partition.leading_epoch() == proposed_in;
     let Some(partition) = partition.filter(is_current) else {
         return;
     };

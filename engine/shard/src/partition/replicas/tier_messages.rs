@@ -12,14 +12,12 @@ use millrace_model::{ErrorCode, LogId, TierState};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::SessionId;
 use millrace_runtime::{Class, spawn};
-use millrace_storage::ProducerSnapshot;
 use millrace_wire::{LeaderBody, LeaderRecord, MAX_RUN_LEN};
 
 use super::sending::FollowerStream;
 use super::snapshots::restart_message;
 use super::stream::put_record;
 use crate::partition::Partition;
-use crate::planted::{Planted, is_planted};
 
 /// A message and the bytes that follow its record.
 type Message = (LeaderBody, Option<Bytes>);
@@ -107,7 +105,7 @@ impl FollowerStream {
 
 async fn read_restart(partition: &Partition) -> Result<Message, String> {
     let start = partition.log().tiered_start().await;
-    let Some(mut start) = start.map_err(|error| error.to_string())? else {
+    let Some(start) = start.map_err(|error| error.to_string())? else {
         let ends = partition.log().ends();
         // A plain restart would make the local start the follower's log start offset.
         return match ends.stored <= ends.start {
@@ -115,9 +113,6 @@ async fn read_restart(partition: &Partition) -> Result<Message, String> {
             false => Err("the state at the local start offset is unknown".to_owned()),
         };
     };
-    if is_planted(Planted::NewReplicaForgetsProducers) {
-        start.producers = ProducerSnapshot::empty(start.producers.offset());
-    }
     let run = start.encode();
     match u32::try_from(run.len()) {
         Ok(len) if run.len() <= MAX_RUN_LEN => Ok((LeaderBody::TieredStart { len }, Some(run))),

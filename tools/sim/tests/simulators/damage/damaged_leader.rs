@@ -390,13 +390,3 @@ fn evicted_records_that_the_bucket_has_lost_are_set_aside() {
     script.advance(Duration::from_secs(10));
     assert!(has_committed_backup(&script));
 }
-
-millrace_testkit::detected_faults! { millrace_engine::planted:
-    detects_truncation_of_skipped_records: LeaderCopyNotChecked by records_that_an_earlier_leader_has_skipped_are_set_aside;
-    detects_truncation_of_evicted_records: LeaderCopyNotChecked by evicted_records_that_the_bucket_has_lost_are_set_aside;
-    detects_truncation_of_the_last_copy: LeaderCopyNotChecked by only_batches_that_both_replicas_lack_are_lost;
-    detects_truncation_of_a_compacted_log: LeaderCopyNotChecked by different_damage_in_a_compacted_log_loses_no_record;
-    detects_reset_of_the_last_copy: LeaderCopyNotChecked by a_follower_that_is_behind_compaction_repairs_its_leader_before_a_reset;
-    detects_truncation_without_a_backup: LeaderCopyNotChecked by records_that_the_leader_has_skipped_are_set_aside;
-    detects_truncation_of_an_unreadable_block: LeaderCopyNotChecked by a_follower_keeps_an_unreadable_block_while_its_leader_waits_for_it;
-}

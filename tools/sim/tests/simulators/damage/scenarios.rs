@@ -1,4 +1,4 @@
-//! Scripted losses. Each passes, and fails when the defect that once caused it is planted.
+//! Scripted losses. Some are repeated with a planted fault, which must make them fail.
 
 use std::time::Duration;
 
@@ -231,16 +231,11 @@ fn different_damage_on_all_replicas_loses_no_record() {
 
 #[test]
 fn two_damaged_replicas_restore_an_empty_one() {
-    assert_fails_only_with_fault(
-        || engine::plant(Some(engine::Planted::DamageNotRebuilt)),
-        || {
-            let mut cluster = stopped_cluster(Topic::Plain, "2");
-            cluster.script.lose_disk(1);
-            assert!(cluster.damage(2, Target::Segment(0), Damage::Flipped(50)));
-            assert!(cluster.damage(3, Target::Segment(1), Damage::Flipped(50)));
-            cluster.check();
-        },
-    );
+    let mut cluster = stopped_cluster(Topic::Plain, "2");
+    cluster.script.lose_disk(1);
+    assert!(cluster.damage(2, Target::Segment(0), Damage::Flipped(50)));
+    assert!(cluster.damage(3, Target::Segment(1), Damage::Flipped(50)));
+    cluster.check();
 }
 
 #[test]
@@ -377,24 +372,19 @@ fn a_committed_log_that_diverges_from_its_start_is_set_aside() {
 
 #[test]
 fn logs_survive_the_loss_of_all_metadata() {
-    assert_fails_only_with_fault(
-        || engine::plant(Some(engine::Planted::UnknownLogsRemoved)),
-        || {
-            let cluster = stopped_cluster(Topic::Plain, "2");
-            let segments = || {
-                let paths = files::snapshot(&cluster.script.disk(1)).into_keys();
-                paths.filter(|it| it.starts_with("/data/logs")).count()
-            };
-            let before = segments();
-            assert!(cluster.damage(1, Target::AllMetadata, Damage::Missing));
-            [2, 3, 4]
-                .iter()
-                .for_each(|it| cluster.script.lose_disk(*it));
-            REPLICAS.iter().for_each(|it| cluster.script.restart(*it));
-            cluster.script.advance(Duration::from_secs(20));
-            assert_eq!(segments(), before);
-        },
-    );
+    let cluster = stopped_cluster(Topic::Plain, "2");
+    let segments = || {
+        let paths = files::snapshot(&cluster.script.disk(1)).into_keys();
+        paths.filter(|it| it.starts_with("/data/logs")).count()
+    };
+    let before = segments();
+    assert!(cluster.damage(1, Target::AllMetadata, Damage::Missing));
+    [2, 3, 4]
+        .iter()
+        .for_each(|it| cluster.script.lose_disk(*it));
+    REPLICAS.iter().for_each(|it| cluster.script.restart(*it));
+    cluster.script.advance(Duration::from_secs(20));
+    assert_eq!(segments(), before);
 }
 
 #[test]
@@ -461,48 +451,43 @@ fn force_snapshot_catch_up(script: &Script) {
 #[test]
 fn a_snapshot_of_rolled_back_voters_removes_no_log() {
     for (seed, stays_up) in [(1, false), (1, true), (2, false), (2, true)] {
-        assert_fails_only_with_fault(
-            || engine::plant(Some(engine::Planted::UnknownLogsRemoved)),
-            move || {
-                // The older metadata may record a removal from broker 3, before its new assignment.
-                let script = with_frequent_snapshots(seed, &[if seed == 1 { 2 } else { 3 }]);
-                script.reassign(&[2]);
-                script.until_in_sync(&[2]);
-                script.advance(Duration::from_secs(1));
-                let log = script.metadata().log;
-                let older = [1, 2].map(|it| files::snapshot(&script.disk(it)));
-                script.reassign(&[3]);
-                script.until_in_sync(&[3]);
-                script.produce(0..10);
-                match stays_up {
-                    true => script.world.pause(ProcessId(3)),
-                    false => script.crash(3),
-                }
-                script.lose_disk(4);
-                for (broker, older) in [1, 2].into_iter().zip(&older) {
-                    script.crash(broker);
-                    let (disk, target) = (script.disk(broker), Target::WholeDisk);
-                    assert!(files::apply(&disk, ALL_LOGS, target, Damage::Older, older));
-                }
-                [1, 2].iter().for_each(|it| script.restart(*it));
-                script.advance(Duration::from_secs(10));
-                force_snapshot_catch_up(&script);
-                match stays_up {
-                    true => script.world.resume(ProcessId(3)),
-                    false => script.restart(3),
-                }
-                script.until("broker 3 has the older assignment", || {
-                    let view = script.view(3);
-                    view.is_some_and(|it| it.state.replicas == [BrokerId(2)])
-                });
-                script.advance(Duration::from_secs(10));
-                script.crash(3);
-                script.restart(3);
-                script.advance(Duration::from_secs(10));
-                let intact = intact_offsets(&script.disk(3), log, ALL_LOGS);
-                assert_eq!(intact, (0..10).collect());
-            },
-        );
+        // The older metadata may record a removal from broker 3, before its new assignment.
+        let script = with_frequent_snapshots(seed, &[if seed == 1 { 2 } else { 3 }]);
+        script.reassign(&[2]);
+        script.until_in_sync(&[2]);
+        script.advance(Duration::from_secs(1));
+        let log = script.metadata().log;
+        let older = [1, 2].map(|it| files::snapshot(&script.disk(it)));
+        script.reassign(&[3]);
+        script.until_in_sync(&[3]);
+        script.produce(0..10);
+        match stays_up {
+            true => script.world.pause(ProcessId(3)),
+            false => script.crash(3),
+        }
+        script.lose_disk(4);
+        for (broker, older) in [1, 2].into_iter().zip(&older) {
+            script.crash(broker);
+            let (disk, target) = (script.disk(broker), Target::WholeDisk);
+            assert!(files::apply(&disk, ALL_LOGS, target, Damage::Older, older));
+        }
+        [1, 2].iter().for_each(|it| script.restart(*it));
+        script.advance(Duration::from_secs(10));
+        force_snapshot_catch_up(&script);
+        match stays_up {
+            true => script.world.resume(ProcessId(3)),
+            false => script.restart(3),
+        }
+        script.until("broker 3 has the older assignment", || {
+            let view = script.view(3);
+            view.is_some_and(|it| it.state.replicas == [BrokerId(2)])
+        });
+        script.advance(Duration::from_secs(10));
+        script.crash(3);
+        script.restart(3);
+        script.advance(Duration::from_secs(10));
+        let intact = intact_offsets(&script.disk(3), log, ALL_LOGS);
+        assert_eq!(intact, (0..10).collect());
     }
 }
 

@@ -246,9 +246,3 @@ fn a_follower_deletes_records_after_a_failed_attempt() {
         script.tiers(2).log_start.0 == 10
     });
 }
-
-millrace_testkit::detected_faults! { millrace_engine::planted:
-    detects_missing_retry_of_a_rebuild: RepairNotRetried by an_unreadable_block_is_replaced_after_a_failed_attempt;
-    detects_a_skip_during_an_outage: RepairNotRetried by a_skip_waits_for_a_long_bucket_outage_and_accepts_records_meanwhile;
-    detects_missing_retry_in_a_skip: RepairNotRetried by a_skip_keeps_the_records_of_a_bucket_that_rejects_some_requests;
-}

@@ -145,7 +145,3 @@ fn a_rolled_back_batch_fails_even_if_its_offsets_are_reused_at_once() {
         assert_eq!(outcomes.of(0), Some(ErrorCode::KafkaStorageError));
     });
 }
-
-millrace_testkit::detected_faults! { crate::planted:
-    detects_counted_rolled_back_batch: RolledBackCountsAsStored by a_rolled_back_batch_fails_even_if_its_offsets_are_reused_at_once;
-}

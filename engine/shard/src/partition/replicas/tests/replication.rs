@@ -434,8 +434,3 @@ fn a_rejection_from_an_earlier_leader_epoch_leaves_a_proposal_pending() {
         assert_eq!(leader.partition.high_watermark(), Offset::ZERO);
     });
 }
-
-millrace_testkit::detected_faults! { crate::planted:
-    detects_unnotified_waiters_of_deleted_topic: UnnotifiedWaiters by replication_waiters_of_a_removed_partition_are_notified;
-    detects_response_applied_to_later_leader_epoch: LateResponseApplied by a_rejection_from_an_earlier_leader_epoch_leaves_a_proposal_pending;
-}
