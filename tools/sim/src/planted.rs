@@ -24,13 +24,10 @@ const ALIASES: &[(&str, &str)] = &[
     ("JournalOutlivesCut", "JournalOutlivesTruncation"),
     ("JournaledTakenBack", "JournaledFramesRolledBack"),
     ("LastLettersIgnored", "DuplicateDeadLetters"),
-    ("LateAnswerCounts", "LateResponseApplied"),
     ("LeaverVotes", "DecommissionedBrokerVotes"),
     ("PauseWithoutEnd", "ExpiredBackoffKept"),
     ("QuietCountsAsLag", "IdleTimeCountsAsLag"),
     ("RefusedMarkerIsDone", "RejectedMarkerNotRetried"),
-    ("TakenBackCounts", "RolledBackCountsAsStored"),
-    ("UntoldWaiters", "UnnotifiedWaiters"),
 ];
 
 macro_rules! places {

@@ -11,6 +11,7 @@
 //! frames before it releases the log. So when a log recovers from a full disk and assigns the same
 //! offsets again, the new frames cannot be mistaken for the lost ones.
 
+mod admission;
 mod companions;
 mod confirmation;
 mod damage;
@@ -32,7 +33,6 @@ pub mod problems;
 mod reading;
 mod rebuild;
 mod records;
-mod remote;
 mod repair;
 pub mod replicas;
 mod report_filter;
@@ -47,6 +47,7 @@ mod waiting;
 mod watchers;
 mod writer;
 
+use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
@@ -68,42 +69,38 @@ use problems::ProblemKind;
 use crate::budget::Permit;
 use crate::clock;
 use crate::lane::{LaneSlot, Settle};
-use crate::metrics::Stage;
+use crate::metrics::{ShardMetrics, Stage};
 use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
-use crate::planted::{Planted, is_planted};
 use crate::trace::{Reception, Trace};
+pub use admission::AppendFailure;
+use admission::{Restriction, Restrictions};
 use confirmation::Confirmation;
 pub use damage::{partition_name, reader_id, skip_damage};
 use delays::DelayState;
+pub use delays::{DelayLimits, DelayValidator};
 pub use device::DeviceWatch;
-pub(crate) use directory::Admission;
-pub use directory::{Directory, DirectoryParts};
+pub use directory::{Admission, Directory, DirectoryParts};
 use frame_memory::FrameMemory;
 pub use held_back::BlockingTransaction;
 pub(crate) use journaling::FULL_SPEED_FILL;
 use journaling::Member;
 pub use journaling::{JournalGroup, Journaling, Journals};
-pub(crate) use other_copies::RESTART_TIMEOUT;
-pub use records::{BatchRejection, ValidationLevel, ValidationSampler};
-pub use remote::{
-    Access, LogRead, RecordLocation, RemoteReadFailure, RemoteReadStats, RemoteReader, time_of,
-};
-pub(crate) use remote::{PendingCheck, RemoteStores};
-use remote::{RemoteLog, Source};
+pub use other_copies::RESTART_TIMEOUT;
+pub use reading::{LogRead, RemoteTier, Source, SourceOffsets};
+pub use records::{BatchRejection, MAX_LISTED_RECORDS, ValidationLevel, ValidationSampler};
 pub use repair::RepairAction;
 use repair::RepairState;
 use report_filter::ReportFilter;
-pub(crate) use role::BucketEnd;
+pub use role::BucketEnd;
 use role::RoleState;
 pub use schedulers::device_schedulers;
 pub use sequences::{stamp_of, stamp_of_frame};
-pub(crate) use sources::{CopyResponse, EpochMark, OtherReplica, OtherReplicas, Sources};
+pub use sources::{CopyResponse, OtherReplica, OtherReplicas, Sources};
 use stats::PartitionStats;
 pub use stats::ProducedTotals;
 use tier_status::UploadLink;
-pub use tier_status::{BacklogCause, Tier, TierStatus};
-pub(crate) use tier_status::{Comparison, StoreRepair, UploadProgress};
+pub use tier_status::{Comparison, Tier, UploadTask};
 use waiting::{PendingAcks, UnsettledFrame};
 pub use watchers::Watcher;
 use watchers::Watchers;
@@ -125,11 +122,10 @@ pub struct Partition {
     /// Only the visible log and the waiting log of a topic with delayed delivery have this.
     delays: Option<Box<DelayState>>,
     /// Created by the first read from an object store.
-    remote: OnceCell<Rc<RemoteLog>>,
+    remote: OnceCell<Box<dyn Any>>,
     /// Only a partition of a read-only topic has this.
     source: Option<Box<Source>>,
-    /// Whether the topic is a mirror or has been.
-    is_mirror: Cell<bool>,
+    restrictions: Restrictions,
     /// The companions of this log's topic.
     companions: Cell<Companions>,
     waiting: PendingAcks,
@@ -250,15 +246,16 @@ impl Partition {
         let readable = log.readable_end();
         let name = context.name_of(id);
         log.set_name(&name);
+        let delays = DelayState::of(id, &log.settings());
         let partition = Rc::new_cyclic(|weak_self| Self {
             id,
             name,
             weak_self: Weak::clone(weak_self),
             role: RoleState::new(log.log_start()),
-            delays: DelayState::of(id, &log.settings()),
+            restrictions: Restrictions::new(&log.settings(), delays.is_some()),
+            delays,
             remote: OnceCell::new(),
             source: Source::of(id, &log.settings()),
-            is_mirror: Cell::new(log.settings().mirror.is_some()),
             log,
             directory: RefCell::new(directory),
             companions: Cell::default(),
@@ -303,7 +300,7 @@ impl Partition {
     }
 
     /// Adopts the directory to which the log is moving. Its writes must be paused.
-    pub(crate) fn set_directory(&self, directory: &Rc<Directory>) {
+    pub fn set_directory(&self, directory: &Rc<Directory>) {
         self.directory.replace(Rc::clone(directory));
         self.member.change_journal();
     }
@@ -313,15 +310,20 @@ impl Partition {
         Tier::new(self)
     }
 
-    /// Returns the reader of the records that are only in an object store.
-    pub fn remote(&self) -> RemoteReader<'_> {
-        RemoteReader::new(self)
+    /// Returns a reference for a task that must not keep the partition open.
+    pub fn downgrade(&self) -> Weak<Self> {
+        Weak::clone(&self.weak_self)
+    }
+
+    /// Returns the metrics of the partition's shard.
+    pub fn metrics(&self) -> &ShardMetrics {
+        &self.context.metrics
     }
 
     pub fn log_start(&self) -> Offset {
         self.source
             .as_ref()
-            .map_or_else(|| self.log.log_start(), |it| it.start())
+            .map_or_else(|| self.log.log_start(), |it| it.offsets().start)
     }
 
     /// Resolves when one of the log's end offsets changes after this call. May resolve spuriously.
@@ -401,10 +403,6 @@ impl Partition {
     /// Closes the partition for all users. Produce requests that still wait fail, because no
     /// further replica progress will arrive.
     pub fn close(&self, reason: ErrorCode) {
-        if is_planted(Planted::UnnotifiedWaiters) {
-            self.closed.raise(reason);
-            return self.end_sessions();
-        }
         self.settle();
         self.closed.raise(reason);
         for acks in [Acks::All, Acks::Leader] {
@@ -448,6 +446,15 @@ impl Partition {
     /// # Errors
     /// The reason why the batch is rejected.
     pub fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Rejection> {
+        self.try_append(produced)
+            .map_err(AppendFailure::into_rejection)
+    }
+
+    /// Like [`Self::append`], for a caller that keeps a batch until the log has room.
+    ///
+    /// # Errors
+    /// The log has no room, or the batch is rejected.
+    pub fn try_append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), AppendFailure> {
         let (sent, dequeued_at) = (produced.sent, produced.dequeued_at);
         let mut trace = Trace::begin(sent.batch_len(), produced.reception);
         self.stats
@@ -456,7 +463,7 @@ impl Partition {
         let appended = millrace_runtime::now();
         self.stats
             .record_stage(&mut trace, Stage::Append, appended - dequeued_at);
-        let stored = result.inspect_err(|rejection| self.stats.count_rejected(rejection.code))?;
+        let stored = result.inspect_err(|failure| self.stats.count_rejected(failure.code()))?;
         for memory in [produced.memory, produced.growth].into_iter().flatten() {
             self.memory.hold(stored.next_offset, memory);
         }
@@ -469,70 +476,6 @@ impl Partition {
             produced.acks,
         );
         Ok(())
-    }
-
-    fn admit_and_append(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Rejection> {
-        self.fail_rolled_back();
-        self.check_order(|| sent.stamp())
-            .map_err(|code| Rejection::new(code, "an earlier batch was rejected"))?;
-        let admitted = self.admit(acks);
-        let admitted = admitted.map_err(|code| Rejection::new(code, admission_error_message(code)));
-        let result = admitted.and_then(|()| {
-            if !self.directory.borrow().accepts_produced(&self.log) {
-                return Err(self
-                    .directory()
-                    .rejection("is not keeping up with its writes"));
-            }
-            if self.tier().rejects_appends() {
-                self.tier().admit_with_backlog(sent)?;
-            }
-            if self.is_mirror.get() {
-                self.admit_to_mirror(sent)?;
-            }
-            if self.delays.is_some() {
-                self.admit_delayed(sent)?;
-            }
-            let now = clock::timestamp();
-            let check = |keys: Result<(), ErrorCode>| {
-                let message = "the topic is compacted, and a record has no key";
-                keys.map_err(|code| Rejection::new(code, message))
-            };
-            let appended = match sent {
-                BatchInput::Frame(chunks, keys) => {
-                    check(keys)?;
-                    self.log.append(now, chunks)
-                }
-                BatchInput::FrameInTransaction(chunks, keys, guard) => {
-                    check(keys)?;
-                    self.log.append_transactional(now, chunks, guard)
-                }
-                BatchInput::Batch(batch) => self.log.append_batch(now, std::slice::from_ref(batch)),
-                BatchInput::InTransaction(batch, guard) => {
-                    let batch = std::slice::from_ref(batch);
-                    self.log.append_transactional_batch(now, batch, guard)
-                }
-                BatchInput::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
-                BatchInput::Mirrored(batch, time) => self.log.append_mirrored(now, *batch, time),
-            };
-            let appended = appended.inspect_err(|error| self.count_rejected_producer(error));
-            match appended.map_err(|error| self.rejection(error.code(), error))? {
-                // The producer state still remembers the lost batch.
-                known if known.duplicate && self.is_lost_at(known.base_offset) => {
-                    let reason = "the batch was stored but has been lost to corruption";
-                    Err(self.rejection(ErrorCode::OutOfOrderSequenceNumber, reason))
-                }
-                appended => Ok(appended),
-            }
-        });
-        result.inspect_err(|rejection| {
-            // A Kafka batch that finds no room is kept by the caller and retried. A rejected frame
-            // goes back to its producer.
-            let stays_queued = matches!(sent, BatchInput::Batch(_) | BatchInput::InTransaction(..))
-                && rejection.code == ErrorCode::ThrottlingQuotaExceeded;
-            if !stays_queued {
-                self.record_rejected(|| sent.stamp(), rejection.code);
-            }
-        })
     }
 
     /// Counts a frame that was rejected before it reached the log.
@@ -567,7 +510,7 @@ impl Partition {
     /// Fails the unwritten frames that a full disk has rolled back, before the log can assign their
     /// offsets again.
     fn fail_rolled_back(&self) {
-        if self.log.is_latched() && !is_planted(Planted::RolledBackCountsAsStored) {
+        if self.log.is_latched() {
             self.settle();
         }
     }
@@ -613,21 +556,12 @@ impl Partition {
     /// Applies changed topic settings.
     pub(crate) fn apply_settings(&self, settings: Rc<TopicSettings>) {
         let min = settings.min_insync_replicas;
-        self.is_mirror.set(settings.mirror.is_some());
+        self.restrictions
+            .set(Restriction::Mirror, settings.mirror.is_some());
         self.log.apply_settings(settings);
         self.tier().schedule_link();
         self.record_deadline();
         self.handle_input(Input::MinInSync(min));
-    }
-}
-
-/// Returns the error message for a frame that is not admitted.
-fn admission_error_message(code: ErrorCode) -> &'static str {
-    match code {
-        ErrorCode::NotLeaderOrFollower => "this broker does not lead the partition",
-        ErrorCode::KafkaStorageError => "the log has failed, and no other replica can lead",
-        ErrorCode::NotEnoughReplicas => "fewer replicas are in sync than min.insync.replicas",
-        _ => "the partition is gone",
     }
 }
 
