@@ -170,6 +170,13 @@ impl FollowerStream {
         }
     }
 
+    /// Gives the queued watermarks the short delay.
+    pub fn expedite_watermarks(&self) {
+        if self.watermark_delay.expedite() {
+            self.messages.changed().notify();
+        }
+    }
+
     /// Adapts the delay of watermarks to a follower's record. Returns whether that is all it says.
     pub(super) fn observe(&self, record: &FollowerRecord) -> bool {
         let before = self.watermark_delay.get();

@@ -11,7 +11,8 @@ use std::time::Duration;
 use millrace_model::{LeaderEpoch, LogId, Offset, PartitionId, TopicId};
 use millrace_wire::{FollowerBody, FollowerRecord};
 
-/// The delay for a follower with consumers, and for the response to a subscription.
+/// The delay for a follower with consumers, for the response to a subscription, and for a partition
+/// whose ISR has only `min.insync.replicas` members.
 const SHORT_DELAY: Duration = Duration::from_millis(1);
 
 /// The delay for a follower without consumers.
@@ -26,7 +27,7 @@ const NO_LOG: LogId = LogId {
 #[derive(Default)]
 pub(super) struct WatermarkDelay {
     has_no_consumers: Cell<bool>,
-    has_new_subscription: Cell<bool>,
+    is_expedited: Cell<bool>,
 }
 
 /// Returns the record with which a follower announces whether it has consumers.
@@ -46,7 +47,7 @@ impl WatermarkDelay {
     /// Applies `record` and returns true if it is an announcement.
     pub(super) fn observe(&self, record: &FollowerRecord) -> bool {
         match record.body {
-            FollowerBody::Subscribe(_) => self.has_new_subscription.set(true),
+            FollowerBody::Subscribe(_) => self.is_expedited.set(true),
             body if record.log == NO_LOG => {
                 self.has_no_consumers.set(body == FollowerBody::Unsubscribe);
                 return true;
@@ -56,13 +57,18 @@ impl WatermarkDelay {
         false
     }
 
+    /// Shortens the delay until the next send. Returns whether it was long.
+    pub(super) fn expedite(&self) -> bool {
+        !self.is_expedited.replace(true) && self.has_no_consumers.get()
+    }
+
     /// Records that the queued watermarks are being sent.
     pub(super) fn record_sent(&self) {
-        self.has_new_subscription.set(false);
+        self.is_expedited.set(false);
     }
 
     pub(super) fn get(&self) -> Duration {
-        match self.has_no_consumers.get() && !self.has_new_subscription.get() {
+        match self.has_no_consumers.get() && !self.is_expedited.get() {
             true => LONG_DELAY,
             false => SHORT_DELAY,
         }
@@ -83,6 +89,16 @@ mod tests {
         assert_eq!(delay.get(), LONG_DELAY);
         assert!(delay.observe(&announcement(true)));
         assert_eq!(delay.get(), SHORT_DELAY);
+    }
+
+    #[test]
+    fn expediting_lasts_until_the_next_send() {
+        let delay = WatermarkDelay::default();
+        delay.observe(&announcement(false));
+        assert_eq!([delay.expedite(), delay.expedite()], [true, false]);
+        assert_eq!(delay.get(), SHORT_DELAY);
+        delay.record_sent();
+        assert_eq!(delay.get(), LONG_DELAY);
     }
 
     #[test]

@@ -16,6 +16,7 @@ pub(super) struct AssignedRole {
     is_leader: Cell<bool>,
     is_in_sync: Cell<bool>,
     is_replicated: Cell<bool>,
+    in_sync_count: Cell<usize>,
     complete_replicas: RefCell<Vec<BrokerId>>,
 }
 
@@ -34,6 +35,7 @@ impl AssignedRole {
         self.is_leader.set(assignment.leader == Some(broker));
         self.is_in_sync.set(assignment.in_sync.contains(&broker));
         self.is_replicated.set(assignment.replicas.len() != 1);
+        self.in_sync_count.set(assignment.in_sync.len());
         self.complete_replicas
             .replace([&state.in_sync[..], &state.eligible].concat());
     }
@@ -53,6 +55,10 @@ impl AssignedRole {
 
     pub(super) fn is_in_sync(&self) -> bool {
         self.is_in_sync.get()
+    }
+
+    pub(super) fn in_sync_count(&self) -> usize {
+        self.in_sync_count.get()
     }
 
     /// Returns whether no other replica is known, which also holds before the first assignment.

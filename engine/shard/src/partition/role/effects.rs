@@ -33,6 +33,11 @@ impl Partition {
             } => {
                 if let Some(stream) = role.subscriptions.stream(to, session) {
                     stream.queue_message(self.id, session, message);
+                    // A successor would be below the minimum, and could not advance its watermark.
+                    let min_in_sync = self.log.settings().min_insync_replicas as usize;
+                    if role.assigned.in_sync_count() <= min_in_sync {
+                        stream.expedite_watermarks();
+                    }
                 }
             }
             Effect::SendFrames {
