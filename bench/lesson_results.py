@@ -5,73 +5,87 @@ import json
 import pathlib
 import subprocess
 import tempfile
+from collections.abc import Callable, Sequence
 from typing import Any, Literal
 
-THROUGHPUT, CPU, MEDIAN, P99 = "throughput", "CPU per record", "ack p50", "ack p99"
+from experiment import Report
+
+# An interval that includes 1 shows that nothing changed only if it lies within this factor.
+NARROW = 1.15
+
+# The reports of the baseline and then of the technique, by label.
+Runs = dict[str, list[Report]]
 
 
 @dataclasses.dataclass(frozen=True)
-class Claim:
-    """The verdict on one figure that the text of a lesson predicts."""
+class Figure:
+    title: str
+    unit: str
+    # Its name in the output of `millrace-bench compare`.
+    key: str
+    read: Callable[[Report], float]
+    is_paced: bool = False
 
-    text: str
-    figure: str
-    verdict: Literal["better", "worse"]
 
-
-@dataclasses.dataclass(frozen=True)
-class Run:
-    """The JSON reports of the two loads on one broker."""
-
-    full_speed: str
-    fixed_rate: str
-
-    def value(self, figure: str) -> float:
-        report, ack = json.loads(self.full_speed), json.loads(self.fixed_rate)["ack_latency"]
-        cpu = 1e6 * report["usage"]["broker"]["cpu_seconds"] / report["records"]
-        return {THROUGHPUT: report["megabytes_per_second"], CPU: cpu, MEDIAN: ack["p50_us"] / 1e3, P99: ack["p99_us"] / 1e3}[figure]
-
-    def cores(self, user: Literal["stolen", "other"]) -> float:
-        usage = json.loads(self.full_speed)["usage"]
-        return usage[f"{user}_cpu_seconds"] / usage["seconds"]
+THROUGHPUT = Figure("Throughput", "MB/s", "throughput", lambda report: report["megabytes_per_second"])
+CPU = Figure("Broker CPU time per record", "µs", "CPU per record", lambda report: 1e6 * report["usage"]["broker"]["cpu_seconds"] / report["records"])
+PACED_CPU = dataclasses.replace(CPU, is_paced=True)
+MEDIAN = Figure("Median latency", "ms", "ack p50", lambda report: report["ack_latency"]["p50_us"] / 1e3, is_paced=True)
 
 
 class Results:
-    """`runs` has the baseline and then the technique, by label."""
+    """Compares the runs at full speed and those at a fixed rate, as far as `figures` need them."""
 
-    def __init__(self, bench: pathlib.Path, runs: dict[str, list[Run]], rate: int) -> None:
-        self.runs, self.rate = runs, rate
-        full_speed = compare(bench, [[run.full_speed for run in side] for side in runs.values()])
-        fixed_rate = compare(bench, [[run.fixed_rate for run in side] for side in runs.values()])
-        self.figures = {THROUGHPUT: full_speed[THROUGHPUT], CPU: full_speed[CPU], MEDIAN: fixed_rate[MEDIAN], P99: fixed_rate[P99]}
+    def __init__(self, bench: pathlib.Path, figures: Sequence[Figure], full_speed: Runs, paced: Runs) -> None:
+        self.figures = figures
+        self._runs = {figure: paced if figure.is_paced else full_speed for figure in figures}
+        self._compared = {figure: compare(bench, runs)[figure.key] for figure, runs in self._runs.items()}
+        self.pairs = len(self._reports(figures[0])) // 2
 
-    def confirms(self, claim: Claim) -> bool:
-        return self.figures[claim.figure]["verdict"] == claim.verdict
+    def values(self, figure: Figure) -> dict[str, list[float]]:
+        return {label: [figure.read(report) for report in reports] for label, reports in self._runs[figure].items()}
 
-    def ratio(self, name: str) -> str:
-        figure = self.figures[name]
-        noise = ", within noise" if figure["verdict"] == "noise" else ""
-        return f"× {figure['ratio']:.2f} ({figure['interval']['low']:.2f} to {figure['interval']['high']:.2f}){noise}"
+    def cpu_shares(self, user: Literal["stolen", "other"]) -> list[float]:
+        usages = [report["usage"] for figure in {it.is_paced: it for it in self.figures}.values() for report in self._reports(figure)]
+        return [usage[f"{user}_cpu_seconds"] / usage["seconds"] / usage["cpus"] for usage in usages]
 
-    def change(self, name: str) -> str:
-        ratio = self.figures[name]["ratio"]
-        if self.figures[name]["verdict"] == "noise":
-            return "does not change measurably"
-        return f"is {ratio:.1f} times as high" if ratio >= 2 else f"is {abs(ratio - 1):.0%} {'higher' if ratio > 1 else 'lower'}"
+    def verdict(self, figure: Figure) -> str:
+        """Returns `higher`, `lower`, `no change` or `not determined`."""
+        compared = self._compared[figure]
+        if compared["verdict"] != "noise":
+            return "higher" if compared["ratio"] > 1 else "lower"
+        return "no change" if 1 / NARROW <= compared["interval"]["low"] and compared["interval"]["high"] <= NARROW else "not determined"
 
-    def statement(self, claim: Claim) -> str:
-        baseline, technique = self.runs
-        return (
-            f"**Result** for {technique} instead of {baseline}: throughput {self.change(THROUGHPUT)}, and CPU time per record {self.change(CPU)}.\n"
-            f"At {self.rate:,} records per second, the median latency {self.change(MEDIAN)}, and p99 {self.change(P99)}.\n"
-        ) + ("" if self.confirms(claim) else f"This measurement does not confirm the expected effect, {claim.text}.\n")
+    def title(self, figure: Figure) -> str:
+        rate = self._reports(figure)[0]["target_rate"]
+        return f"{figure.title} at {f'{rate:,} records/s' if rate else 'full speed'}"
+
+    def ratio(self, figure: Figure) -> str:
+        return f"× {self._compared[figure]['ratio']:.2f} ({self._interval(figure)}), {self.verdict(figure)}"
+
+    def statement(self) -> str:
+        baseline, technique = self._runs[self.figures[0]]
+        lines = (f"- {self.title(figure)} {self._change(figure)} (ratio {self._interval(figure)})." for figure in self.figures)
+        return "\n".join([f"**Result** for {technique} instead of {baseline}:", "", *lines])
+
+    def _reports(self, figure: Figure) -> list[Report]:
+        return [report for reports in self._runs[figure].values() for report in reports]
+
+    def _interval(self, figure: Figure) -> str:
+        return "{low:.2f} to {high:.2f}".format(**self._compared[figure]["interval"])
+
+    def _change(self, figure: Figure) -> str:
+        ratio, verdict = self._compared[figure]["ratio"], self.verdict(figure)
+        if verdict in ("higher", "lower"):
+            return f"is {ratio:.1f} times as high" if ratio >= 2 else f"is {abs(ratio - 1):.0%} {verdict}"
+        return "shows no change" if verdict == "no change" else "is not determined"
 
 
-def compare(bench: pathlib.Path, variants: list[list[str]]) -> dict[str, Any]:
+def compare(bench: pathlib.Path, runs: Runs) -> dict[str, Any]:
     """Returns the compared figures by name."""
     with tempfile.TemporaryDirectory() as directory:
         files = [pathlib.Path(directory, name) for name in ("baseline", "technique")]
-        for file, reports in zip(files, variants):
-            file.write_text("".join(reports), encoding="utf-8")
+        for file, reports in zip(files, runs.values()):
+            file.write_text("\n".join(map(json.dumps, reports)), encoding="utf-8")
         [comparison] = json.loads(subprocess.check_output([bench, "compare", "--json", *files]))
     return {figure["name"]: figure for figure in comparison["figures"]}
