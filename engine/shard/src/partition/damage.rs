@@ -20,12 +20,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_macros::boxed;
-use millrace_model::{BrokerEpoch, BrokerId, Companion, ErrorCode, LogId, Offset};
+use millrace_model::{BrokerEpoch, BrokerId, Companion, LogId};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::cluster::MIRRORS;
 use millrace_replication::partition::Proposal;
 use millrace_runtime::{Class, sleep, spawn};
-use millrace_storage::{ReadError, ReplicaSource};
+use millrace_storage::ReplicaSource;
 
 use super::{Partition, PartitionLog, RepairAction};
 
@@ -258,33 +258,6 @@ impl Partition {
         self.settle();
         self.write();
         true
-    }
-
-    /// Handles a read error and returns the error code for the reader.
-    pub fn read_failed(&self, error: &ReadError) -> ErrorCode {
-        if self.log.has_damage() {
-            self.repair_if_damaged();
-        }
-        error.code()
-    }
-
-    /// Returns whether `offset` is in a range of lost records.
-    pub fn is_lost_at(&self, offset: Offset) -> bool {
-        self.log.lost_range_at(offset).is_some()
-    }
-
-    /// Returns whether to notify a consumer that the records at `offset` are lost. Each `reader` is
-    /// notified once; its next request skips them.
-    pub fn should_report_loss(&self, offset: Offset, reader: u64) -> bool {
-        let Some(lost) = self.log.lost_range_at(offset) else {
-            return false;
-        };
-        self.reports.record_loss(lost.from, reader)
-    }
-
-    /// Returns the name in the form `topic-partition`.
-    pub fn name(&self) -> &str {
-        &self.name
     }
 }
 

@@ -261,6 +261,32 @@ impl Partition {
     fn headers(&self, frames: &[u8]) -> impl Iterator<Item = FrameHeader> {
         Frame::iter_stored(frames, self.id.checksum_seed()).map(|it| *it.header())
     }
+
+    /// Returns the start of the leader's local log, or `None` if it cannot be asked.
+    pub(super) async fn leader_start(&self) -> Option<Offset> {
+        let replicas = self.context.other_replicas.get()?;
+        let log = replicas
+            .describe(replicas.leader(self.id)?, self.id)
+            .await?;
+        Some(log.start)
+    }
+
+    /// Returns whether the leader has the record of `epoch` at `offset`, or `None` if it cannot be
+    /// asked. An earlier release is trusted.
+    pub(super) async fn leader_has_in(&self, offset: Offset, epoch: LeaderEpoch) -> Option<bool> {
+        let Some(replicas) = self.context.other_replicas.get() else {
+            return Some(true);
+        };
+        let leader = replicas.leader(self.id)?;
+        let request = CopyRequest {
+            offsets: offset..offset.plus(1),
+            anchor: Some((offset, epoch)),
+        };
+        match replicas.read(leader, self.id, request).await {
+            Ok(copy) => Some(copy.is_ok()),
+            Err(rejection) => (rejection.code == ErrorCode::InvalidRequest).then_some(true),
+        }
+    }
 }
 
 fn unanchored(offsets: &Range<Offset>) -> CopyRequest {

@@ -563,6 +563,11 @@ impl Partition {
         self.record_deadline();
         self.handle_input(Input::MinInSync(min));
     }
+
+    /// Returns the name in the form `topic-partition`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
 }
 
 /// Converts a duration to nanoseconds for a histogram.

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use futures_lite::future::BoxedLocal;
-use millrace_model::{LogId, Offset, Timestamp, TopicSettings};
+use millrace_model::{ErrorCode, LogId, Offset, Timestamp, TopicSettings};
 use millrace_storage::{AbortedTransaction, ReadError};
 
 use super::Partition;
@@ -162,5 +162,27 @@ impl Partition {
 
     pub(super) fn source_end(&self) -> Option<Offset> {
         self.source.as_ref().map(|it| it.end().unwrap_or_default())
+    }
+
+    /// Handles a read error and returns the error code for the reader.
+    pub fn read_failed(&self, error: &ReadError) -> ErrorCode {
+        if self.log.has_damage() {
+            self.repair_if_damaged();
+        }
+        error.code()
+    }
+
+    /// Returns whether `offset` is in a range of lost records.
+    pub fn is_lost_at(&self, offset: Offset) -> bool {
+        self.log.lost_range_at(offset).is_some()
+    }
+
+    /// Returns whether to notify a consumer that the records at `offset` are lost. Each `reader` is
+    /// notified once; its next request skips them.
+    pub fn should_report_loss(&self, offset: Offset, reader: u64) -> bool {
+        let Some(lost) = self.log.lost_range_at(offset) else {
+            return false;
+        };
+        self.reports.record_loss(lost.from, reader)
     }
 }

@@ -6,9 +6,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_model::{ErrorCode, LeaderEpoch, Offset};
 use millrace_runtime::{elapsed, now, sleep};
-use millrace_storage::{ChangeError, CopyRequest, ReplicaSource};
+use millrace_storage::ChangeError;
 
 use super::other_copies::RESTART_TIMEOUT;
 use super::repair::while_needed;
@@ -27,32 +26,6 @@ impl Partition {
         let replicas = Rc::clone(self.context.other_replicas.get()?);
         let has_sources = !self.is_only_replica() || self.log.settings().tiers();
         has_sources.then(|| Sources::new(replicas, self.id, Rc::clone(&self.repair.outages)))
-    }
-
-    /// Returns the start of the leader's local log, or `None` if it cannot be asked.
-    pub(super) async fn leader_start(&self) -> Option<Offset> {
-        let replicas = self.context.other_replicas.get()?;
-        let log = replicas
-            .describe(replicas.leader(self.id)?, self.id)
-            .await?;
-        Some(log.start)
-    }
-
-    /// Returns whether the leader has the record of `epoch` at `offset`, or `None` if it cannot be
-    /// asked. An earlier release is trusted.
-    pub(super) async fn leader_has_in(&self, offset: Offset, epoch: LeaderEpoch) -> Option<bool> {
-        let Some(replicas) = self.context.other_replicas.get() else {
-            return Some(true);
-        };
-        let leader = replicas.leader(self.id)?;
-        let request = CopyRequest {
-            offsets: offset..offset.plus(1),
-            anchor: Some((offset, epoch)),
-        };
-        match replicas.read(leader, self.id, request).await {
-            Ok(copy) => Some(copy.is_ok()),
-            Err(rejection) => (rejection.code == ErrorCode::InvalidRequest).then_some(true),
-        }
     }
 
     /// Returns whether to try the other replicas now.

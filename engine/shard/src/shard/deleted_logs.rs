@@ -15,13 +15,14 @@ use std::rc::Rc;
 use millrace_config::data_dir::DirectoryIndex;
 use millrace_model::{ErrorCode, LogId};
 use millrace_net::TimeSlice;
+use millrace_net::task_watch::{Work, named};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::TIERED_STORAGE;
 use millrace_replication::quorum::Index;
 use millrace_runtime::collections::HashSet;
 
 use super::Shard;
-use super::opening::remove_files_in;
+use super::opening::{remove, remove_files_in};
 use crate::partition::{Directory, Partition};
 use crate::tasks;
 
@@ -181,6 +182,21 @@ impl Shard {
         for log in on_disk.into_iter().filter(|log| self.owns(*log)) {
             remove_if_obsolete(self, directory, log).await;
         }
+    }
+
+    /// Closes the partitions of deleted topics and removes their files.
+    fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
+        logs.iter()
+            .for_each(|log| self.directories().record_unassigned(*log));
+        let removed = logs.iter().copied();
+        for partition in self.partitions.remove(removed, ErrorCode::UnknownTopicId) {
+            let activity = Work::RemoveLog.on(partition.id());
+            let removing = remove(Rc::clone(self), partition);
+            tasks::background(named(activity, removing));
+        }
+        // A log that is in use or being opened is removed later by that task.
+        logs.retain(|log| !self.partitions.is_in_use(*log));
+        self.remove_unopened(&logs);
     }
 }
 

@@ -9,6 +9,7 @@ use millrace_macros::boxed;
 use millrace_model::{Companion, ErrorCode, LogId};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::balancer::{DirectoryLoad, LoadReport, ReplicaLoad};
+use millrace_storage::disk::DiskError;
 
 use super::Shard;
 use crate::join;
@@ -92,6 +93,48 @@ impl Shard {
                 })
             });
         loads.collect()
+    }
+
+    /// Returns a partition's size on disk, including its companion logs, without opening it.
+    #[boxed]
+    pub async fn disk_bytes(&self, id: LogId) -> Result<u64, DiskError> {
+        let mut bytes = 0;
+        for log in self.metadata.companions(id.topic).logs(id) {
+            bytes += match self.partitions.open(log) {
+                Some(partition) => partition.log().stats().disk_bytes,
+                None => match self
+                    .directories()
+                    .of(log)
+                    .filter(|it| it.is_online() && !it.is_stalled())
+                {
+                    Some(directory) => directory.storage().closed_log_bytes(log).await?,
+                    None => 0,
+                },
+            };
+        }
+        Ok(bytes)
+    }
+
+    /// Returns a partition's size in the store as far as this replica knows, without opening it.
+    #[boxed]
+    pub async fn remote_bytes(&self, id: LogId) -> u64 {
+        let is_tiered = || self.metadata.settings(id).is_ok_and(|it| it.tiers());
+        match (self.partitions.open(id), self.directories().of(id)) {
+            (Some(partition), _) if is_tiered() => partition.log().tier().bytes,
+            (None, Some(directory)) if is_tiered() && !directory.is_stalled() => directory
+                .storage()
+                .closed_remote_bytes(id)
+                .await
+                .unwrap_or(0),
+            _ => 0,
+        }
+    }
+
+    /// Like [`Self::disk_bytes`], but counts only the logs that are open.
+    pub fn open_disk_bytes(&self, id: LogId) -> u64 {
+        let logs = self.metadata.companions(id.topic).logs(id);
+        let open = logs.filter_map(|log| self.partitions.open(log));
+        open.map(|it| it.log().stats().disk_bytes).sum()
     }
 }
 

@@ -6,13 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_controller::Published;
-use millrace_macros::boxed;
 use millrace_model::{Companions, ErrorCode, LogId, PartitionId, ShardId, TopicId, TopicSettings};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{Changed, ClusterTopic, DiskFault, NamedKind};
 use millrace_runtime::sleep;
-use millrace_storage::disk::DiskError;
 use millrace_storage::{OpenError, RecoveryReport, ReplicaCount};
 
 use super::access::affects_access;
@@ -101,48 +99,6 @@ impl Shard {
     /// Returns all open partitions.
     pub fn open_partitions(&self) -> Vec<Rc<Partition>> {
         self.partitions.all_open()
-    }
-
-    /// Returns a partition's size on disk, including its companion logs, without opening it.
-    #[boxed]
-    pub async fn disk_bytes(&self, id: LogId) -> Result<u64, DiskError> {
-        let mut bytes = 0;
-        for log in self.metadata.companions(id.topic).logs(id) {
-            bytes += match self.partitions.open(log) {
-                Some(partition) => partition.log().stats().disk_bytes,
-                None => match self
-                    .directories()
-                    .of(log)
-                    .filter(|it| it.is_online() && !it.is_stalled())
-                {
-                    Some(directory) => directory.storage().closed_log_bytes(log).await?,
-                    None => 0,
-                },
-            };
-        }
-        Ok(bytes)
-    }
-
-    /// Returns a partition's size in the store as far as this replica knows, without opening it.
-    #[boxed]
-    pub async fn remote_bytes(&self, id: LogId) -> u64 {
-        let is_tiered = || self.metadata.settings(id).is_ok_and(|it| it.tiers());
-        match (self.partitions.open(id), self.directories().of(id)) {
-            (Some(partition), _) if is_tiered() => partition.log().tier().bytes,
-            (None, Some(directory)) if is_tiered() && !directory.is_stalled() => directory
-                .storage()
-                .closed_remote_bytes(id)
-                .await
-                .unwrap_or(0),
-            _ => 0,
-        }
-    }
-
-    /// Like [`Self::disk_bytes`], but counts only the logs that are open.
-    pub fn open_disk_bytes(&self, id: LogId) -> u64 {
-        let logs = self.metadata.companions(id.topic).logs(id);
-        let open = logs.filter_map(|log| self.partitions.open(log));
-        open.map(|it| it.log().stats().disk_bytes).sum()
     }
 
     /// Applies a metadata change on this shard.
@@ -262,21 +218,6 @@ impl Shard {
         let logs = logs.map(move |partition| LogId { topic, partition });
         logs.filter(|log| self.owns(*log))
             .flat_map(move |log| companions.logs(log))
-    }
-
-    /// Closes the partitions of deleted topics and removes their files.
-    pub(super) fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
-        logs.iter()
-            .for_each(|log| self.directories().record_unassigned(*log));
-        let removed = logs.iter().copied();
-        for partition in self.partitions.remove(removed, ErrorCode::UnknownTopicId) {
-            let activity = Work::RemoveLog.on(partition.id());
-            let removing = remove(Rc::clone(self), partition);
-            tasks::background(named(activity, removing));
-        }
-        // A log that is in use or being opened is removed later by that task.
-        logs.retain(|log| !self.partitions.is_in_use(*log));
-        self.remove_unopened(&logs);
     }
 
     /// Applies the current settings to the open partitions of one topic, or of all topics.

@@ -191,9 +191,7 @@ impl Shard {
             self.mesh.queued(self.id()) + (self.exchange.queued() + in_mailboxes) as u64,
         );
     }
-}
 
-impl Shard {
     pub(super) fn gather_journal(&self) {
         let directories = || self.directories().iter();
         let journals: Vec<_> = directories()

@@ -2,7 +2,7 @@
 
 use millrace_model::{LeaderEpoch, LeaderEpochs, Offset};
 use millrace_replication::partition::Position;
-use millrace_storage::{Latch, ReplicaRun};
+use millrace_storage::ReplicaRun;
 
 use super::recovery::ChangeResult;
 use super::removal::Removal;
@@ -18,16 +18,6 @@ impl Partition {
     /// Returns whether the replica has neither compared its log nor rejoined the ISR since the start.
     pub fn awaits_comparison(&self) -> bool {
         self.role.awaits_comparison.get()
-    }
-
-    /// Returns whether a leader has verified this log since it was opened.
-    pub fn has_followed(&self) -> bool {
-        self.role.follower.has_followed()
-    }
-
-    /// Returns whether the log is read-only until a repair or a restart.
-    pub fn is_faulty(&self) -> bool {
-        !matches!(self.log.latch_reason(), None | Some(Latch::Full))
     }
 
     /// Returns whether the replica would lead in `epoch` if its log had been compared.

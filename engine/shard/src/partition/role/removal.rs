@@ -119,12 +119,6 @@ impl Partition {
         .map(|()| true)
     }
 
-    /// Returns the highest high watermark that this replica remembers.
-    pub(in crate::partition) fn committed_end(&self) -> Offset {
-        let stored = self.directory().stored_high_watermark(self.id);
-        self.role.high_watermark.get().max(stored)
-    }
-
     /// Decides which of the removed records to keep.
     async fn assess(&self, removal: Removal<'_>, is_needed: &dyn Fn() -> bool) -> Assessment {
         let settings = self.log.settings();

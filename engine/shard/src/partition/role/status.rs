@@ -8,6 +8,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use millrace_replication::Rejection;
 use millrace_replication::partition::{Acks, Admission, Expansion, Replica};
 use millrace_runtime::sleep;
+use millrace_storage::Latch;
 
 use crate::partition::Partition;
 use crate::partition::admission::admission_error_message;
@@ -203,5 +204,21 @@ impl Partition {
     /// Returns whether this broker leads after an unclean election.
     pub fn is_unclean_leader(&self) -> bool {
         self.is_leader() && self.role.assigned.unclean_epoch() == self.leading_epoch()
+    }
+
+    /// Returns whether a leader has verified this log since it was opened.
+    pub fn has_followed(&self) -> bool {
+        self.role.follower.has_followed()
+    }
+
+    /// Returns whether the log is read-only until a repair or a restart.
+    pub fn is_faulty(&self) -> bool {
+        !matches!(self.log.latch_reason(), None | Some(Latch::Full))
+    }
+
+    /// Returns the highest high watermark that this replica remembers.
+    pub(in crate::partition) fn committed_end(&self) -> Offset {
+        let stored = self.directory().stored_high_watermark(self.id);
+        self.role.high_watermark.get().max(stored)
     }
 }
