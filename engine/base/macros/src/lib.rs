@@ -9,7 +9,8 @@ use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 /// Otherwise, every crate that awaits the function compiles it again, with all the futures inside it.
 /// A call costs one allocation, so the functions that run for each batch stay unboxed.
 ///
-/// The function may not declare generic parameters. Its elided lifetimes become one.
+/// The function may not declare generic parameters. Its elided lifetimes become one, which a
+/// `self` that is passed by value must outlive.
 ///
 /// ```
 /// #[millrace_macros::boxed]
@@ -50,6 +51,8 @@ pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
         code("> { return output; }"),
         body.stream(),
     ];
+    let takes_self = matches!(parameters, TokenTree::Group(list)
+        if list.stream().into_iter().next().is_some_and(|it| is_token(&it, "self")));
     let future = [code("async move"), group(Delimiter::Brace, block)];
     let body = [code("Box::pin"), group(Delimiter::Parenthesis, future)];
     TokenStream::from_iter([
@@ -60,6 +63,11 @@ pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
         code("-> ::std::pin::Pin<Box<dyn Future<Output ="),
         output,
         code("> + 'future>>"),
+        code(if takes_self {
+            "where Self: 'future"
+        } else {
+            ""
+        }),
         group(Delimiter::Brace, body),
     ])
 }
