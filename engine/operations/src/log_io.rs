@@ -184,7 +184,7 @@ pub(crate) async fn wait_until_committed(partition: &Partition) -> Result<(), Re
 
 /// Deletes the records before a committed checkpoint.
 pub(crate) async fn advance_log_start(partition: Rc<Partition>, start: Offset) {
-    let result = partition.set_log_start(start).await;
+    let result = partition.writer().set_log_start(start).await;
     if let Err(error) = result {
         // The next checkpoint tries again.
         millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset to a checkpoint");

@@ -5,7 +5,9 @@ use millrace_model::ErrorCode;
 use millrace_model::batch::{BATCH_HEADER_LEN, RecordFault, Unpacked};
 use millrace_replication::Rejection;
 use millrace_shard::clock;
-use millrace_shard::partition::{BatchRejection, DelayLimits, DelayValidator, MAX_LISTED_RECORDS};
+use millrace_shard::partition::{
+    BatchInput, BatchRejection, DelayLimits, DelayValidator, MAX_LISTED_RECORDS, Partition,
+};
 
 #[derive(Debug)]
 pub(crate) struct Delays;
@@ -24,6 +26,23 @@ impl DelayValidator for Delays {
         check_delays(batch, limits.max_delay_ms)?;
         check_delivered_len(batch, batch_len, limits.max_message_bytes)
     }
+}
+
+/// Checks whether a log of a topic with delayed delivery accepts a produced batch.
+pub(crate) fn admit(partition: &Partition, batch: BatchInput<'_>) -> Result<(), Rejection> {
+    if !partition.delays().is_enabled() {
+        return Ok(());
+    }
+    if partition.id().companion_kind().is_none() {
+        let reason = "records of a topic with delayed delivery must go to its waiting log";
+        return Err(partition.rejection(ErrorCode::InvalidRequest, reason));
+    }
+    // A marker is always accepted, because its transaction may be what holds the backlog.
+    if !matches!(batch, BatchInput::Marker(..)) && partition.delays().is_backlog_full() {
+        let reason = "the waiting records have reached delivery.delay.max.bytes";
+        return Err(partition.rejection(ErrorCode::KafkaStorageError, reason));
+    }
+    Ok(())
 }
 
 /// Validates the delay of every record in a well-formed batch.

@@ -1,4 +1,4 @@
-//! The services that look after a shard's logs: tiered storage, repair, directories and delays.
+//! The services that look after a shard's logs: tiered storage, repair, directories, mirrors and delays.
 //!
 //! The shard calls them through the traits in [`millrace_shard::shard::storage_services`]. The layers
 //! above reach them through [`ShardServices`] and [`TieredPartition`].
@@ -8,6 +8,7 @@
 mod delays;
 pub mod directories;
 pub mod group_settings;
+pub mod mirror;
 pub mod moves;
 pub mod recovery;
 pub mod remote;
@@ -34,6 +35,10 @@ pub fn for_shard(stores: Stores) -> StorageServices {
         recovery: Box::new(Recovery::default()),
         directories: Box::new(DirectoryTasks::default()),
         delays: &delays::Delays,
+        topic_rules: |partition, batch| {
+            mirror::admit(partition, batch)?;
+            delays::admit(partition, batch)
+        },
     }
 }
 

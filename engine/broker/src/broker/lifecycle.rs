@@ -43,6 +43,7 @@ use millrace_shard::peers::ControllerPeers;
 use millrace_shard::shard::access::SharedRules;
 use millrace_shard::shard::certificates::LoadedCertificates;
 use millrace_shard::shard::exchange::{Exchange, Mailboxes};
+use millrace_shard::shard::load_report;
 use millrace_shard::shard::mesh::MeshEndpoint;
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::services::Services;
@@ -204,7 +205,7 @@ async fn start(
         let reporter = Rc::clone(&shard);
         let measure = async move || {
             reporter
-                .spawn_catch_up(Rc::clone(&reporter).load_report())
+                .spawn_catch_up(load_report(Rc::clone(&reporter)))
                 .await
         };
         match shard.peers().cloned() {
@@ -399,18 +400,18 @@ fn connection_limits(shard: &Shard) -> ConnectionLimits {
 
 async fn serve(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     native::serve(&shard, endpoint.clone());
-    shard.start_maintenance();
+    shard.lifecycle().start_maintenance();
     coordinator::start(&shard);
     queues::start(&shard);
     backup::start(&shard);
     mirror::start(&shard);
     clocks::start(&shard);
-    shard.stop_requested().await;
+    shard.lifecycle().stop_requested().await;
     endpoint
         .shut_down("the broker is shutting down", CLOSE_TIMEOUT)
         .await;
     tracing::debug!(target: LOGGER, shard = %shard.id(), "stopped serving clients");
-    let unwritten = shard.flush().await;
+    let unwritten = shard.lifecycle().flush().await;
     tracing::debug!(target: LOGGER, shard = %shard.id(), unwritten, "closed the logs");
     or(quiesce(), sleep(QUIESCE_TIMEOUT)).await;
     unwritten

@@ -253,7 +253,7 @@ impl SimulatedBroker {
             for inbox in &inboxes {
                 let (reply, response) = mesh::reply();
                 let query = move |shard: &Rc<Shard>| {
-                    let problems = shard.problems();
+                    let problems = shard.faults().problems();
                     if problems.iter().any(|it| it.kind == ProblemKind::Failed) {
                         return reply.send(true);
                     }

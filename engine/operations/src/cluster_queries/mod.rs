@@ -205,7 +205,7 @@ impl ClusterQueries {
             path: path.to_owned(),
         };
         let call = Box::pin(async {
-            let peers = self.shard.other_brokers()?;
+            let peers = self.shard.relays().other_brokers()?;
             let response = peers.call(broker, ShardId(0), &request);
             with_timeout(broker, STATUS_TIMEOUT, ErrorCode::RequestTimedOut, response).await
         });
@@ -245,7 +245,7 @@ impl ClusterQueries {
         self.check_unfenced(broker)?;
         let code = ErrorCode::BrokerNotAvailable;
         let connected = async {
-            let peers = self.shard.other_brokers()?;
+            let peers = self.shard.relays().other_brokers()?;
             let connection = peers.connection(broker, ShardId(0)).await;
             connection.map_err(|error| Rejection::new(code, error.to_string()))
         };

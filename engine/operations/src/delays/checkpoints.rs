@@ -130,6 +130,7 @@ impl Checkpoints {
         mover
             .visible
             .partition
+            .delays()
             .set_checkpointed_end(checkpoint.visible_end);
         let has_emptied = self.log_bytes > 0 && checkpoint.runs.is_empty();
         let is_due = has_emptied || millrace_runtime::elapsed(self.trimmed_at) >= TRIM_INTERVAL;
@@ -140,7 +141,7 @@ impl Checkpoints {
             let log = partition.log();
             let freed = log.estimate_len(log.log_start()..to);
             if is_due || freed >= TRIM_BYTES.min(log.settings().segment_bytes) {
-                partition.advance_start(to);
+                partition.truncator().advance_start(to);
             }
         };
         // One committed record remains, so that replicas can compare its epoch. A replica that

@@ -103,6 +103,7 @@ impl Mover {
         }
         visible
             .partition
+            .delays()
             .set_checkpointed_end(checkpoint.visible_end);
         let checkpoints = Checkpoints::new(&checkpoint, &schedule_log);
         let mover = Self {
@@ -208,7 +209,7 @@ impl Mover {
         Statistics {
             log: self.visible.partition.id(),
             records: backlog.records + end.0.saturating_sub(schedule.next_ticket().0),
-            bytes: self.waiting.backlog_bytes(),
+            bytes: self.waiting.delays().backlog_bytes(),
             late_ms: u64::try_from(overdue_ms).unwrap_or(0),
             next_due_ms,
             is_full: self.is_full(),
@@ -216,13 +217,14 @@ impl Mover {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.waiting.is_backlog_full()
+        self.waiting.delays().is_backlog_full()
     }
 
     fn report(&self) {
         let schedule = self.schedule.borrow();
         self.memory.set_used(schedule.memory());
         self.waiting
+            .delays()
             .set_backlog(schedule.backlog().bytes, schedule.next_ticket());
         self.stepped.notify();
     }

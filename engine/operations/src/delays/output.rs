@@ -49,7 +49,8 @@ impl OutputLog {
     pub(super) async fn append(&self, batch: Vec<u8>) -> Result<(), Rejection> {
         self.partition.room(batch.len()).await;
         self.check()?;
-        self.end.set(self.partition.append_copy(batch.into())?);
+        self.end
+            .set(self.partition.delays().append_copy(batch.into())?);
         Ok(())
     }
 

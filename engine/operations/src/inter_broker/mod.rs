@@ -102,7 +102,7 @@ pub(crate) async fn call_remote<R: TypedRequest>(
     request: R,
 ) -> Result<R::Response, Rejection> {
     let relay = match R::USES_RELAY {
-        true => shard.relay_for(broker, RECEIVER).await,
+        true => shard.relays().relay_for(broker, RECEIVER).await,
         false => None,
     };
     let message = InterBrokerRequest {
@@ -129,7 +129,7 @@ pub(crate) async fn handle<R: TypedRequest>(
     let Some(broker) = message.forward_to else {
         return request.serve(shard).await.map(ResponseBody::encode);
     };
-    shard.connect_to(broker, RECEIVER).await?;
+    shard.relays().connect_to(broker, RECEIVER).await?;
     let message = InterBrokerRequest {
         api: R::API,
         forward_to: None,
@@ -146,7 +146,7 @@ async fn send(
     (broker, receiver): (BrokerId, ShardId),
     message: InterBrokerRequest,
 ) -> Result<String, Rejection> {
-    let peers = shard.other_brokers()?;
+    let peers = shard.relays().other_brokers()?;
     let response = match shard.supported_feature_level() >= INTER_BROKER_REQUESTS {
         true => peers.call_inter_broker(broker, receiver, &message).await,
         false => peers.call(broker, receiver, &legacy::encode(message)).await,

@@ -270,7 +270,7 @@ impl PartitionCopy {
     }
 
     async fn open(&self, shard: &Rc<Shard>) -> Result<Rc<Partition>, Rejection> {
-        shard.prepare_mirror_layout().await?;
+        shard.companions().prepare_mirror_layout().await?;
         let partition = shard.partition(self.log).await?;
         self.partition.replace(Rc::downgrade(&partition));
         self.check_leader(&partition).map(|()| partition)
@@ -297,7 +297,7 @@ impl PartitionCopy {
         }
         let flushing = Rc::clone(&partition);
         let flushed = shard
-            .spawn_catch_up(async move { flushing.flush().await })
+            .spawn_catch_up(async move { flushing.writer().flush().await })
             .await;
         flushed.map_err(|error| failure(error.to_string()))?;
         wait_until_committed(&partition).await?;
@@ -342,7 +342,7 @@ impl PartitionCopy {
                 break;
             } else if partition.high_watermark() < start {
                 or(changed, self.ended.wait()).await;
-            } else if let Err(error) = partition.set_log_start(start).await {
+            } else if let Err(error) = partition.writer().set_log_start(start).await {
                 millrace_log::warn!(partition = partition.name(), %error, "cannot follow the log start offset of a mirror's source");
                 or(sleep(30 * MAX_BACKOFF), self.ended.wait()).await;
             }

@@ -9,6 +9,7 @@ use millrace_console::mirror::{GroupCopy, Verification};
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, ShardId};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
+use millrace_services::mirror::mirrored_end;
 use millrace_shard::join;
 use millrace_shard::partition::high_watermark_unknown;
 use millrace_shard::shard::Shard;
@@ -205,7 +206,7 @@ async fn position(shard: Rc<Shard>, log: LogId) -> Result<Position, Rejection> {
     let mut position = Position {
         start: partition.log_start().0,
         committed: committed.0,
-        copied: partition.mirrored_end().min(committed).0,
+        copied: mirrored_end(&partition).min(committed).0,
         is_settled: partition.stable_end() == partition.log().accepted_end(),
         size_cutoff: expiry::size_cutoff(&shard, &partition).map_or(0, |it| it.0),
         ..Position::default()

@@ -130,7 +130,7 @@ impl Supervisor {
         let this = &shard.service::<Mirrors>().supervisor;
         if !this.has_layout.replace(true) {
             let task_shard = Rc::clone(shard);
-            shard.spawn(async move { drop(task_shard.prepare_mirror_layout().await) });
+            shard.spawn(async move { drop(task_shard.companions().prepare_mirror_layout().await) });
         }
         let cluster = shard.metadata().cluster().clone();
         let is_responsible = supervising_broker(shard) == Some(shard.broker());

@@ -12,6 +12,7 @@ use millrace_model::{BatchHeader, LogId, Offset, TopicId};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_services::TieredPartition;
+use millrace_services::mirror::mirrored_end;
 use millrace_services::remote::Access;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
@@ -48,7 +49,7 @@ pub(super) async fn compare_part(
         .await?;
     let topic = metadata.topic(&key.0, state.source_id)?;
     let (address, leader_epoch) = metadata.leader(topic, key.1)?;
-    let copied_end = partition.mirrored_end().min(partition.readable_end());
+    let copied_end = mirrored_end(&partition).min(partition.readable_end());
     let local_start = partition.log_start();
     let mut bounds = [Offset::ZERO; 2];
     for (bound, timestamp) in bounds.iter_mut().zip([EARLIEST, LATEST]) {

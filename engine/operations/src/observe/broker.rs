@@ -29,7 +29,7 @@ const LINES_PER_SHARD: usize = 500;
 /// A shard has stopped.
 #[boxed]
 pub async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Rejection> {
-    let collect_local = async |shard: Rc<Shard>| shard.snapshot().await;
+    let collect_local = async |shard: Rc<Shard>| shard.statistics().snapshot().await;
     let shards = shard.on_all(collect_local).await.into_iter();
     let shards = shards.collect::<Result<Vec<_>, _>>()?;
     let groups = groups::report(shard).await?;

@@ -279,29 +279,35 @@ impl SetAside {
 }
 
 fn local_problems(shard: &Shard) -> Vec<ProblemEntry> {
-    let reported = shard.problems().into_iter().map(|problem| ProblemEntry {
-        topic: problem.topic.to_string(),
-        partition: problem.partition.0,
-        trouble: problem.kind.name().to_owned(),
-        since_ms: problem.since.0,
-        message: problem.description.to_string(),
-    });
-    let offline = shard.offline().into_iter();
+    let reported = shard
+        .faults()
+        .problems()
+        .into_iter()
+        .map(|problem| ProblemEntry {
+            topic: problem.topic.to_string(),
+            partition: problem.partition.0,
+            trouble: problem.kind.name().to_owned(),
+            since_ms: problem.since.0,
+            message: problem.description.to_string(),
+        });
+    let offline = shard.faults().offline().into_iter();
     let offline = offline.map(|(log, rejection, since)| UnavailablePartition {
         log,
         clients: BlockedClients::All,
         since,
         message: rejection.message,
     });
-    let blocked = offline.chain(shard.blocked()).map(|it| ProblemEntry {
-        topic: shard.metadata().name(it.log.topic).to_string(),
-        partition: it.log.parent().partition.0,
-        trouble: match it.clients {
-            BlockedClients::All => "offline".to_owned(),
-            BlockedClients::Queues | BlockedClients::Mirror => BLOCKED.to_owned(),
-        },
-        since_ms: it.since.0,
-        message: it.message,
-    });
+    let blocked = offline
+        .chain(shard.faults().blocked())
+        .map(|it| ProblemEntry {
+            topic: shard.metadata().name(it.log.topic).to_string(),
+            partition: it.log.parent().partition.0,
+            trouble: match it.clients {
+                BlockedClients::All => "offline".to_owned(),
+                BlockedClients::Queues | BlockedClients::Mirror => BLOCKED.to_owned(),
+            },
+            since_ms: it.since.0,
+            message: it.message,
+        });
     reported.chain(blocked).collect()
 }

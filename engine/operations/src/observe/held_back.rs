@@ -83,7 +83,7 @@ fn sorted(mut entries: Vec<HeldBackEntry>) -> Vec<HeldBackEntry> {
 }
 
 async fn local_held_back(shard: &Shard) -> Vec<HeldBackEntry> {
-    let held_back = shard.blocking_transactions().await.into_iter();
+    let held_back = shard.faults().blocking_transactions().await.into_iter();
     let entries = held_back.map(|(log, held_back)| HeldBackEntry {
         topic: shard.metadata().name(log.topic).to_string(),
         partition: log.parent().partition.0,

@@ -281,7 +281,7 @@ async fn gather(shard: Rc<Shard>, report: HistReport) -> Result<Document, PageEr
         }
     }
     if report.per_shard {
-        shard.gather().await;
+        shard.statistics().gather().await;
         let mut stages = document.stages.clone();
         if report.rounds_shards {
             stages

@@ -68,7 +68,7 @@ pub(super) async fn respond(
     for part in shard
         .on_all(async |shard: Rc<Shard>| {
             (
-                shard.sample().await,
+                shard.statistics().sample().await,
                 shard.metrics().latencies().breakdown(None),
             )
         })

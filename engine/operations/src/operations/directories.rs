@@ -44,8 +44,8 @@ pub async fn measure(
             // The entry stays in memory if it cannot be saved.
             let _ = Box::pin(owner.directories().place(log)).await;
         }
-        let bytes = owner.disk_bytes(log).await.ok();
-        let remote_bytes = owner.remote_bytes(log).await;
+        let bytes = owner.disk_usage().disk_bytes(log).await.ok();
+        let remote_bytes = owner.disk_usage().remote_bytes(log).await;
         let directory = owner.directories().of(log).map(|it| it.index());
         let moving = moves::status(&owner, log);
         let moving = moving.filter(|it| it.failure.is_none() && Some(it.target) != directory);

@@ -53,7 +53,7 @@ fn figures(shard: &Shard, partition: &Partition) -> Figures {
         high_watermark: partition.high_watermark(),
         log_end: partition.log_end(),
         segments: stats.segments,
-        bytes: shard.open_disk_bytes(partition.id()),
+        bytes: shard.disk_usage().open_disk_bytes(partition.id()),
     }
 }
 

@@ -78,7 +78,10 @@ async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offse
     let partition = shard
         .partition(shard.metadata().log_for_producers(log))
         .await?;
-    let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
+    let checked =
+        partition
+            .validator()
+            .check_records(&mut batch, ValidationLevel::Header, shard.budget());
     let growth = checked.await.map_err(|rejected| rejected.rejection)?;
     let timed_out = async {
         sleep(TIMEOUT).await;

@@ -18,6 +18,7 @@ use millrace_runtime::Sleep;
 use millrace_security::rules::Resource;
 use millrace_services::ShardServices;
 use millrace_services::TieredPartition;
+use millrace_services::mirror::end_offset_for_client_epoch;
 use millrace_services::remote::Access;
 use millrace_shard::audit::ChangeKind;
 use millrace_shard::partition::{Partition, high_watermark_unknown};
@@ -181,7 +182,7 @@ pub async fn find_epoch_end_offsets(
             _ if partition.is_read_only() => Some((requested, Offset(u64::MAX))),
             // The current epoch ends at the log end, even if it has no records yet.
             std::cmp::Ordering::Equal => Some((current, partition.log().accepted_end())),
-            std::cmp::Ordering::Less => Some(partition.end_offset_for_client_epoch(requested)),
+            std::cmp::Ordering::Less => Some(end_offset_for_client_epoch(&partition, requested)),
         })
     };
     call_owners_unless_failed(shard, queries, find).await
@@ -352,7 +353,7 @@ pub async fn describe(
             log_end: partition.log_end(),
             leader_epoch: partition.leader_epoch(),
             segments: stats.segments,
-            bytes: shard.open_disk_bytes(partition.id()),
+            bytes: shard.disk_usage().open_disk_bytes(partition.id()),
         })
     };
     call_owner(shard, log, describe).await

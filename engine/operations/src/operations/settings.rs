@@ -171,7 +171,7 @@ impl<'a> Resource<'a> {
         change(self.shard, request, intent).await?;
         if intent == Intent::Apply && names.contains(CORDONED_LOG_DIRS) {
             // The next assignment must see the change. A failed report is retried in the background.
-            let _ = self.shard.report_cordons().await;
+            let _ = self.shard.cordons().report().await;
         }
         if intent == Intent::Apply && !names.is_empty() {
             let subject = &self.subject;

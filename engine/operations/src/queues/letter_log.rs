@@ -89,7 +89,11 @@ async fn append_on_owner(
     let work = async move |shard: Rc<Shard>| {
         let log = shard.metadata().log_for_producers(log);
         let (partition, mut batch) = (shard.partition(log).await?, Bytes::from(batch));
-        let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
+        let checked = partition.validator().check_records(
+            &mut batch,
+            ValidationLevel::Header,
+            shard.budget(),
+        );
         let growth = checked.await.map_err(|rejected| rejected.rejection)?;
         // Nothing is awaited between this check and the append. The log itself would report success
         // for a different batch with a known sequence.

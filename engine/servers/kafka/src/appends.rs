@@ -250,7 +250,9 @@ async fn serve_queue(shard: &Rc<Shard>, log: LogId) {
 /// Appends a batch, waiting while the log is at its limit of pending writes. The wait ends because
 /// those writes complete.
 async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budget: &MemoryBudget) {
-    let checked = partition.check_records(&mut next.batch, next.validation, budget);
+    let checked = partition
+        .validator()
+        .check_records(&mut next.batch, next.validation, budget);
     match checked.await {
         Ok(growth) => next.growth = growth,
         Err(rejected) => return reject(next, rejected),
@@ -270,7 +272,10 @@ async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budge
 
 /// Appends or rejects a batch. Returns it if neither is possible without waiting.
 fn append_to(partition: &Rc<Partition>, mut append: Append) -> Option<Append> {
-    match partition.validate_records(&mut append.batch, append.validation) {
+    match partition
+        .validator()
+        .validate_records(&mut append.batch, append.validation)
+    {
         Some(Ok(())) => {
             append.validation = ValidationLevel::Header;
             append_checked(partition, append)
@@ -310,7 +315,9 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
         }
         Err(AppendFailure::NoRoom(_)) => Some(append),
         Err(AppendFailure::Rejected(rejection)) => {
-            let rejected = partition.find_invalid_records(rejection, &append.batch);
+            let rejected = partition
+                .validator()
+                .find_invalid_records(rejection, &append.batch);
             reject(append, rejected);
             None
         }

@@ -219,7 +219,9 @@ async fn handle_request(
         }
         // The connection has already recorded the client id.
         Request::Introduce { .. } => Ok(Response::Done),
-        Request::Relay(relayed) if caller.broker().is_some() => shard.relay(*relayed).await,
+        Request::Relay(relayed) if caller.broker().is_some() => {
+            shard.relays().relay(*relayed).await
+        }
         Request::DeadLetters(letters) if caller.broker().is_some() => {
             let (log, batch) = *letters;
             append_dead_letters(shard, log, batch).await?;

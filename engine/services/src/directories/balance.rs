@@ -8,8 +8,8 @@ use millrace_config::data_dir::DirectoryIndex;
 use millrace_macros::boxed;
 use millrace_model::LogId;
 use millrace_replication::cluster::balancer::DirectoryMove;
-use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
+use millrace_shard::shard::{Shard, load_report};
 
 use crate::moves;
 
@@ -64,7 +64,8 @@ async fn step(shard: &Rc<Shard>) -> bool {
 #[boxed]
 pub async fn plan(shard: &Rc<Shard>) -> DirectoryPlan {
     let cluster = shard.metadata().cluster().clone();
-    if shard.directory_loads().len() < 2 || cluster.throttled_topics().next().is_some() {
+    if shard.disk_usage().directory_loads().len() < 2 || cluster.throttled_topics().next().is_some()
+    {
         return DirectoryPlan::Balanced;
     }
     let statuses = shard
@@ -77,7 +78,7 @@ pub async fn plan(shard: &Rc<Shard>) -> DirectoryPlan {
         }
         failed.insert(log);
     }
-    let Ok(report) = Rc::clone(shard).load_report().await else {
+    let Ok(report) = load_report(Rc::clone(shard)).await else {
         return DirectoryPlan::Balanced;
     };
     let broker = shard.broker();

@@ -171,7 +171,7 @@ async fn recreate(shard: &Rc<Shard>, logs: &[LogId]) -> Result<(), Rejection> {
     // An opening retries the write if it has failed.
     shard
         .pace()
-        .for_each(logs, |log| shard.partition_changed(*log))
+        .for_each(logs, |log| shard.assignments().partition_changed(*log))
         .await;
     saved
 }

@@ -56,7 +56,7 @@ pub(super) fn withdraw(shard: &Shard, log: LogId) {
 pub(super) fn unable_to_lead(shard: &Shard) -> BTreeSet<LogId> {
     let failed = DirectoryTasks::of(shard).open_failures.borrow();
     let is_unable = |log: &&LogId| match shard.open_partition(**log) {
-        Some(partition) => partition.awaits_new_epoch(),
+        Some(partition) => partition.repair().awaits_new_epoch(),
         None => failed.get(*log) >= Some(&MAX_FAILED_OPENINGS),
     };
     let logs = DirectoryTasks::of(shard).withdrawn.borrow();
@@ -72,7 +72,7 @@ pub(super) async fn due(shard: &Rc<Shard>) -> BTreeSet<LogId> {
     let mut waiting: BTreeMap<BrokerId, BTreeSet<LogId>> = BTreeMap::new();
     for &log in DirectoryTasks::of(shard).withdrawn.borrow().iter() {
         if let Some(partition) = shard.open_partition(log)
-            && partition.awaits_withdrawal()
+            && partition.repair().awaits_withdrawal()
             && let Ok(Some(leader)) = shard.metadata().partition(log).map(|it| it.leader)
         {
             waiting.entry(leader).or_default().insert(log.parent());

@@ -98,7 +98,7 @@ impl<'a> Attempt<'a> {
         }
         for partition in &self.partitions {
             partition.settle();
-            partition.write();
+            partition.writer().write();
             // Maintenance resumes compaction.
             shard
                 .maintenance()

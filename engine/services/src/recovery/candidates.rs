@@ -128,7 +128,7 @@ impl Candidates {
             self.unverified.borrow_mut().remove(&log);
         }
         let is_unverified = self.unverified.borrow().contains_key(&log);
-        partition.await_comparison(is_unverified);
+        partition.candidate().await_comparison(is_unverified);
         let mut elected = self.elected.borrow_mut();
         if !is_unverified || !is_leader {
             elected.remove(&log);
@@ -272,13 +272,13 @@ fn own_logs(shard: &Shard, log: LogId, epoch: LeaderEpoch) -> Option<Vec<OwnLog>
     let local_log = |id| {
         let partition = shard
             .open_partition(id)
-            .filter(|it| it.is_candidate(epoch))?;
-        let (position, epochs) = partition.position();
+            .filter(|it| it.candidate().is_ready(epoch))?;
+        let (position, epochs) = partition.candidate().position();
         Some(OwnLog {
             id,
             position,
             epochs,
-            deleted_epoch: partition.last_deleted_epoch(),
+            deleted_epoch: partition.candidate().last_deleted_epoch(),
         })
     };
     shard
@@ -419,7 +419,7 @@ fn decide(
         this.losses.borrow_mut().push((log, message));
     }
     this.unverified.borrow_mut().remove(&log);
-    shard.partition_changed(log);
+    shard.assignments().partition_changed(log);
 }
 
 /// Runs `step` before the partition is compared again, unless too many steps are running.

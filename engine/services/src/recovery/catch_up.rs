@@ -220,10 +220,18 @@ pub(super) async fn run(shard: &Shard, plan: &Plan, state: &cluster::Partition) 
     let Some(partition) = shard.open_partition(plan.log) else {
         return Outcome::CompareAgain;
     };
-    let (name, from, step) = (partition.name(), partition.position().0.end, plan.step);
+    let (name, from, step) = (
+        partition.name(),
+        partition.candidate().position().0.end,
+        plan.step,
+    );
     millrace_log::info!(partition = name, broker = %plan.broker, %from, to = %plan.end, ?step, "another replica has records that the elected leader lacks");
     let result = match step {
-        CatchUp::Truncate(to) => match partition.truncate_diverged(state.leader_epoch, to).await {
+        CatchUp::Truncate(to) => match partition
+            .candidate()
+            .truncate_diverged(state.leader_epoch, to)
+            .await
+        {
             Err(_) => hand_over(shard, plan, state).await,
             Ok(()) => Ok(Outcome::CompareAgain),
         },
@@ -248,10 +256,10 @@ pub(super) async fn run(shard: &Shard, plan: &Plan, state: &cluster::Partition) 
 pub(super) async fn advance_starts(shard: &Shard, starts: Vec<(LogId, Offset)>) {
     for (log, start) in starts {
         if let Some(partition) = shard.open_partition(log)
-            && partition.set_log_start(start).await.is_err()
+            && partition.writer().set_log_start(start).await.is_err()
         {
             // A full disk must not keep the partition without a leader.
-            partition.advance_start(start);
+            partition.truncator().advance_start(start);
         }
     }
 }
@@ -262,10 +270,11 @@ async fn append(
     plan: &Plan,
     epoch: LeaderEpoch,
 ) -> Result<Outcome, Box<dyn Error>> {
-    while partition.is_candidate(epoch) && partition.position().0.end < plan.end {
+    while partition.candidate().is_ready(epoch) && partition.candidate().position().0.end < plan.end
+    {
         let Position {
             end, last_epoch, ..
-        } = partition.position().0;
+        } = partition.candidate().position().0;
         let request = CopyRequest {
             offsets: end..plan.end,
             anchor: end.0.checked_sub(1).map(Offset).zip(last_epoch),
@@ -286,7 +295,7 @@ async fn append(
             .ok()
             .filter(is_contiguous)
         {
-            Some(run) => partition.append_missing(epoch, &run).await?,
+            Some(run) => partition.candidate().append_missing(epoch, &run).await?,
             None => return Ok(Outcome::Unusable),
         }
     }

@@ -51,7 +51,7 @@ pub(super) async fn compare(
         && partition.close_reason().is_none()
         && let Some(leader) = online_leader(shard, partition.id())
     {
-        let result = match partition.differs_from() {
+        let result = match partition.repair().differs_from() {
             Some(from) => Err(Mismatch::Different(leader, from)),
             None => match compare_from(shard, partition, leader, next..end).await {
                 Err(Mismatch::Different(_, from)) => {
@@ -72,7 +72,7 @@ pub(super) async fn compare(
             {
                 millrace_log::error!(partition = partition.name(), %mismatch, "this replica sets its records aside and copies the leader's");
                 (unrepaired, has_differed) = (Some(mismatch), true);
-                partition.record_difference(from);
+                partition.repair().record_difference(from);
             }
             Err(_) => sleep(RETRY_INTERVAL).await,
         }

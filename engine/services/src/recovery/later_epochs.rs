@@ -44,7 +44,8 @@ pub(crate) fn check_own_log(
     state: &cluster::Partition,
 ) -> bool {
     // An elected replica writes nothing before it has compared its log.
-    let is_unused = state.leader == Some(shard.broker()) && partition.awaits_comparison();
+    let is_unused =
+        state.leader == Some(shard.broker()) && partition.candidate().awaits_comparison();
     let assigned = state.leader_epoch;
     let stored = partition.log().leader_epochs().latest();
     stored

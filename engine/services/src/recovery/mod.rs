@@ -101,7 +101,7 @@ impl RecoveryService for Recovery {
 
 /// Describes the records that the shard keeps without serving them, or that its leaders have lost.
 pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
-    let unknown = shard.unexplained_logs().into_iter();
+    let unknown = shard.deleted_logs().unexplained().into_iter();
     let unknown = unknown.filter(|log| !shard.metadata().has_replica(*log));
     let mut entries: Vec<_> = unknown
         .map(|log| {
@@ -113,7 +113,7 @@ pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
         .collect();
     entries.extend(warnings::all(shard));
     for partition in shard.open_partitions() {
-        entries.extend(partition.differs_from().map(|from| {
+        entries.extend(partition.repair().differs_from().map(|from| {
             let name = partition.name();
             let message = format!("the records of {name} from offset {from} on differ from the leader's, and are being replaced");
             (partition.id(), message)

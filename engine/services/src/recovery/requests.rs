@@ -100,18 +100,20 @@ fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
             false => LogState::Opening,
         };
     };
-    if partition.is_completing() {
+    if partition.repair().is_completing() {
         return LogState::Opening;
     }
-    let (position, epochs) = partition.position();
+    let (position, epochs) = partition.candidate().position();
     let shared = OtherLog::shared_end(&epochs, position.end, last);
     LogState::Open(LogDescription {
         start: position.log_start,
         end: position.end,
-        last_epoch: position.last_epoch.or(partition.last_deleted_epoch()),
+        last_epoch: position
+            .last_epoch
+            .or(partition.candidate().last_deleted_epoch()),
         shared: shared.map(|it| (it.epoch, it.start)),
         compacted_end: partition.log().compacted_end(),
-        is_faulty: partition.is_faulty() || partition.is_damaged_leader(),
+        is_faulty: partition.is_faulty() || partition.repair().is_damaged_leader(),
     })
 }
 
@@ -123,7 +125,7 @@ async fn read_local(
     let read = async move |owner: Rc<Shard>| {
         let partition = owner.open_partition(log)?;
         let copy = partition.log().read_copy(&request).await;
-        partition.repair_if_damaged();
+        partition.repair().start_if_needed();
         Some(copy)
     };
     let copy = shard.on(shard.owner(log), read).await?;

@@ -169,7 +169,7 @@ impl Pass<'_> {
                 Ok(Some((reached, bytes))) => {
                     // An unreadable footer is damage, but does not fail the read.
                     if partition.log().has_damage() {
-                        partition.repair_if_damaged();
+                        partition.repair().start_if_needed();
                     }
                     next = reached;
                     shard.metrics().add(Counter::Scrubbed, bytes as u64);

@@ -214,7 +214,7 @@ impl RemoteLog {
             // A separate task, because the reader may be cancelled.
             let (done, raised) = futures_channel::oneshot::channel();
             tasks::catch_up_detached(async move {
-                let result = partition.set_log_start(start).await;
+                let result = partition.writer().set_log_start(start).await;
                 let _ = done.send(result);
             });
             if let Ok(Err(error)) = raised.await {

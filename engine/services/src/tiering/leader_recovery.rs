@@ -140,11 +140,11 @@ async fn reconcile(
             Err("the replica was closed".into())
         };
         let bucket = or(closed, claim(shard, &partition, epoch)).await?;
-        partition.reconcile(epoch, &bucket).await?;
-        if !partition.defers_markers(epoch) {
+        partition.candidate().reconcile(epoch, &bucket).await?;
+        if !partition.candidate().defers_markers(epoch) {
             return Ok(());
         }
-        while partition.awaits_comparison() {
+        while partition.candidate().awaits_comparison() {
             sleep(MIN_BACKOFF).await;
             if partition.leader_epoch() != epoch
                 || partition.close_reason().is_some()

@@ -49,9 +49,10 @@ impl Tiering<'_> {
     async fn local_start_of(self, broker: BrokerId, log: LogId) -> Option<Offset> {
         let shards = ShardCount::new(self.shard.metadata().cluster().broker(broker)?.shards)?;
         let request = TransactionRequest::LocalStart { log };
-        let response = self
-            .shard
-            .send_transaction_request(broker, log.shard(shards), request);
+        let response =
+            self.shard
+                .relays()
+                .send_transaction_request(broker, log.shard(shards), request);
         let timeout = async {
             sleep(TIMEOUT).await;
             None

@@ -41,6 +41,9 @@ impl From<Rejection> for AppendFailure {
     }
 }
 
+/// Decides whether a topic with special rules accepts a batch. It must not change the partition.
+pub type TopicRules = fn(&Partition, BatchInput<'_>) -> Result<(), Rejection>;
+
 /// The features that limit which batches a partition accepts, as a set that one comparison tests.
 pub(super) struct Restrictions(Cell<u8>);
 
@@ -49,18 +52,19 @@ pub(super) struct Restrictions(Cell<u8>);
 pub(super) enum Restriction {
     /// Uploads have fallen behind on a full disk, or the log differs from the store.
     Tiering = 1,
-    /// The topic is a mirror or has been.
-    Mirror = 2,
-    /// The log is the visible log or the waiting log of a topic with delayed delivery.
-    Delays = 4,
+    /// The [`TopicRules`] apply: the topic is or has been a mirror, or the log delays records.
+    Topic = 2,
 }
 
 impl Restrictions {
     pub(super) fn new(settings: &TopicSettings, has_delays: bool) -> Self {
         let restrictions = Self(Cell::new(0));
-        restrictions.set(Restriction::Mirror, settings.mirror.is_some());
-        restrictions.set(Restriction::Delays, has_delays);
+        restrictions.configure(settings, has_delays);
         restrictions
+    }
+
+    pub(super) fn configure(&self, settings: &TopicSettings, has_delays: bool) {
+        self.set(Restriction::Topic, settings.mirror.is_some() || has_delays);
     }
 
     /// Adds or removes a restriction, and returns whether it applied before.
@@ -87,7 +91,8 @@ impl Partition {
         acks: Acks,
     ) -> Result<Appended, AppendFailure> {
         self.fail_rolled_back();
-        self.check_order(|| sent.stamp())
+        self.sequences()
+            .check_order(|| sent.stamp())
             .map_err(|code| Rejection::new(code, "an earlier batch was rejected"))?;
         let result = match self.admit_batch(sent, acks) {
             Ok(()) => self.append_to_log(sent),
@@ -99,7 +104,8 @@ impl Partition {
             let stays_queued = matches!(sent, BatchInput::Batch(_) | BatchInput::InTransaction(..))
                 && matches!(failure, AppendFailure::NoRoom(_));
             if !stays_queued {
-                self.record_rejected(|| sent.stamp(), failure.code());
+                self.sequences()
+                    .record_rejected(|| sent.stamp(), failure.code());
             }
         })
     }
@@ -122,11 +128,9 @@ impl Partition {
         if self.restrictions.contains(Restriction::Tiering) {
             self.tier().admit_with_backlog(sent)?;
         }
-        if self.restrictions.contains(Restriction::Mirror) {
-            self.admit_to_mirror(sent)?;
-        }
-        if self.restrictions.contains(Restriction::Delays) {
-            self.admit_delayed(sent)?;
+        if self.restrictions.contains(Restriction::Topic) {
+            let rules = self.context.topic_rules.get();
+            rules.expect("the shard sets its rules before it opens a partition")(self, sent)?;
         }
         Ok(())
     }
@@ -164,7 +168,7 @@ impl Partition {
             }
             Ok(appended) => Ok(appended),
             Err(error) => {
-                self.count_rejected_producer(&error);
+                self.sequences().count_rejected_producer(&error);
                 let rejection = self.rejection(error.code(), &error);
                 Err(match error {
                     AppendError::Overloaded(_) => AppendFailure::NoRoom(rejection),

@@ -1,7 +1,7 @@
 //! Expands the in-sync set that a partition shares with its companion logs, once a follower has
 //! caught up in all of them. [`Expansion`] has the rules.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -18,6 +18,10 @@ const FOLLOWER_OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How often that wait checks whether a follower has disconnected from the partition's own log.
 const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The companions of a log's topic. A log that has some is listed in [`SharingLogs`].
+#[derive(Default)]
+pub(super) struct TopicCompanions(Cell<Companions>);
 
 /// The open logs of a shard that share their in-sync set with other logs.
 #[derive(Default)]
@@ -40,48 +44,67 @@ impl SharingLogs {
     }
 }
 
-impl Partition {
-    /// Sets the companions of this log's topic. Must precede the [`Self::apply_assignment`] call for the
+/// The in-sync set that the log shares with its companions.
+#[derive(Clone, Copy)]
+pub(crate) struct SharedIsr<'a> {
+    pub(super) partition: &'a Partition,
+}
+
+impl SharedIsr<'_> {
+    /// Sets the companions of this log's topic. Must precede the [`Partition::apply_assignment`] call for the
     /// same metadata image.
-    pub(crate) fn set_companions(&self, companions: Companions) {
-        if self.companions.replace(companions) != companions {
-            self.context.sharing_logs.insert(self);
+    pub(crate) fn set_companions(self, companions: Companions) {
+        if self.partition.companions.0.replace(companions) != companions {
+            self.partition.context.sharing_logs.insert(self.partition);
         }
     }
 
     /// Returns whether this log is a companion or has one.
-    pub(super) fn shares_in_sync(&self) -> bool {
-        !self.companions.get().is_empty()
+    pub(super) fn is_shared(self) -> bool {
+        !self.partition.companions.0.get().is_empty()
     }
 
     /// Returns whether this log was added to an existing partition and is still empty.
-    pub(super) fn is_new_companion(&self) -> bool {
-        self.id.companion_kind() == Some(Companion::ShareState)
-            && self.log.accepted_end() == Offset::ZERO
+    pub(super) fn is_new_companion(self) -> bool {
+        self.partition.id.companion_kind() == Some(Companion::ShareState)
+            && self.partition.log.accepted_end() == Offset::ZERO
     }
 
     /// Waits until all in-sync followers have subscribed. A follower that is still opening a
     /// topic's new companions would count as disconnected once it lacks a record, and leave the ISR.
     /// A follower that has disconnected from the partition's own log is not awaited.
-    pub(super) async fn followers_subscribed(&self) {
+    pub(super) async fn followers_subscribed(self) {
         let is_lost = |follower| {
-            let parent = self.context.sharing_logs.find(self.id.parent());
+            let parent = self
+                .partition
+                .context
+                .sharing_logs
+                .find(self.partition.id.parent());
             parent.is_some_and(|it| it.has_lost_follower(follower))
         };
         let subscribed = async {
-            while !self.unsubscribed_followers().into_iter().all(is_lost) {
-                or(self.log.changed(), sleep(DISCONNECT_CHECK_INTERVAL)).await;
+            while !self
+                .partition
+                .unsubscribed_followers()
+                .into_iter()
+                .all(is_lost)
+            {
+                or(
+                    self.partition.log.changed(),
+                    sleep(DISCONNECT_CHECK_INTERVAL),
+                )
+                .await;
             }
         };
         let ended = async {
-            self.closed().await;
+            self.partition.closed().await;
         };
         or(subscribed, or(ended, sleep(FOLLOWER_OPEN_TIMEOUT))).await;
     }
 
     /// Proposes the followers that have caught up in every log of the partition. Each log calls
     /// this after its inputs, so the last one to become ready starts the expansion.
-    pub(super) fn expand_shared_in_sync(&self) {
+    pub(super) fn expand(self) {
         let Some(expansion) = self.joint_expansion() else {
             return;
         };
@@ -90,15 +113,15 @@ impl Partition {
         }
     }
 
-    fn joint_expansion(&self) -> Option<Expansion> {
-        let local = self.expansion()?;
+    fn joint_expansion(self) -> Option<Expansion> {
+        let local = self.partition.expansion()?;
         self.all_logs()
             .try_fold(local, |joint, log| joint.intersect(&log?.expansion()?))
     }
 
     /// Returns each log of the partition, or `None` for one that is not open.
-    pub(super) fn all_logs(&self) -> impl Iterator<Item = Option<Rc<Self>>> {
-        let logs = self.companions.get().logs(self.id);
-        logs.map(|log| self.context.sharing_logs.find(log))
+    pub(super) fn all_logs(self) -> impl Iterator<Item = Option<Rc<Partition>>> {
+        let logs = self.partition.companions.0.get().logs(self.partition.id);
+        logs.map(|log| self.partition.context.sharing_logs.find(log))
     }
 }

@@ -53,134 +53,167 @@ pub async fn skip_damage(name: &str, log: &PartitionLog, source: Option<&dyn Rep
     }
 }
 
-impl Partition {
+/// The repair of a log that is damaged or differs from its leader's.
+#[derive(Clone, Copy)]
+pub struct Repair<'a> {
+    pub(super) partition: &'a Partition,
+}
+
+impl<'a> Repair<'a> {
     /// Returns whether damage forces this replica to give up its role. A leader that can skip
     /// damage found at run time keeps leading.
-    pub(super) fn must_resign(&self) -> bool {
-        let has_others = || self.repair.action() != RepairAction::Skip;
-        self.log.has_damage() && (has_others() || self.is_damaged())
+    pub(super) fn must_resign(self) -> bool {
+        let has_others = || self.partition.repair.action() != RepairAction::Skip;
+        self.log().has_damage() && (has_others() || self.partition.is_damaged())
             || self.differs_from().is_some() && has_others()
     }
 
     /// Returns whether this is a leader whose log has yet to be repaired.
-    pub fn is_damaged_leader(&self) -> bool {
-        self.role.is_assigned_leader() && (self.log.has_damage() || self.repair.is_running())
+    pub fn is_damaged_leader(self) -> bool {
+        self.partition.role.is_assigned_leader()
+            && (self.log().has_damage() || self.partition.repair.is_running())
     }
 
     /// Returns whether the repair waits for the shard to give up this replica's eligibility.
-    pub fn awaits_withdrawal(&self) -> bool {
-        self.repair.action() == RepairAction::Withdraw
-            && (self.log.has_damage() && !self.should_rebuild() || self.differs_from().is_some())
+    pub fn awaits_withdrawal(self) -> bool {
+        self.partition.repair.action() == RepairAction::Withdraw
+            && (self.log().has_damage() && !self.should_rebuild() || self.differs_from().is_some())
     }
 
     /// Returns whether this is a repaired leader that can neither resume its epoch nor resign.
-    pub fn awaits_new_epoch(&self) -> bool {
+    pub fn awaits_new_epoch(self) -> bool {
         self.is_stopped_after_repair()
-            && self.role.is_assigned_leader()
-            && self.repair.action() == RepairAction::Skip
+            && self.partition.role.is_assigned_leader()
+            && self.partition.repair.action() == RepairAction::Skip
     }
 
     /// Returns whether the log is repaired while its state machine is still stopped.
-    fn is_stopped_after_repair(&self) -> bool {
-        self.role.has_failed() && !self.log.is_latched() && !self.log.has_damage()
+    fn is_stopped_after_repair(self) -> bool {
+        self.partition.role.has_failed() && !self.log().is_latched() && !self.log().has_damage()
     }
 
     /// Repairs the log if it is damaged and a repair is possible now.
-    pub fn repair_if_damaged(&self) {
-        if self.closed.raised().is_some() {
+    pub fn start_if_needed(self) {
+        if self.partition.closed.raised().is_some() {
             return;
         }
-        if !self.log.has_damage() {
-            self.repair.failed_rebuild.set(None);
+        if !self.log().has_damage() {
+            self.partition.repair.set_failed_rebuild(None);
             if !self.repair_difference() {
                 self.resume_repaired();
             }
             return;
         }
         // The repair may replace the records that differ. If not, the comparison finds them again.
-        self.repair.differs_from.set(None);
-        self.record_problem();
+        self.partition.repair.set_differs_from(None);
+        self.partition.record_problem();
         // First let the state machine give up its role, if necessary.
-        self.settle();
+        self.partition.settle();
         if self.should_rebuild() {
             return self.start_rebuild();
         }
-        match self.repair.action() {
+        match self.partition.repair.action() {
             // Wait for the metadata to show that this replica has left.
             RepairAction::LeaveIsr => return,
-            RepairAction::Withdraw => return (self.context.withdraw)(self.id),
+            RepairAction::Withdraw => return (self.partition.context.withdraw)(self.partition.id),
             RepairAction::Skip | RepairAction::Copy => {}
         }
         if self.awaits_other_copy() {
-            self.repair.outages.forget_stale_reads();
-            if !self.log.is_latched() {
-                self.restart_after_repair();
-                self.settle();
+            self.partition.repair.outages().forget_stale_reads();
+            if !self.log().is_latched() {
+                self.partition.restart_after_repair();
+                self.partition.settle();
             }
             return;
         }
-        let Some(partition) = self.weak_self.upgrade().filter(|_| self.repair.begin()) else {
+        let Some(partition) = self
+            .partition
+            .weak_self
+            .upgrade()
+            .filter(|_| self.partition.repair.begin())
+        else {
             return;
         };
         let task = async move {
-            match partition.repair_damage().await {
+            match partition.repair().repair_damage().await {
                 true => partition.repair.end(),
-                false => partition.continue_repair(),
+                false => partition.repair().continue_repair(),
             }
         };
-        let task = named(Work::OpenLog.on(self.id), task);
+        let task = named(Work::OpenLog.on(self.partition.id), task);
         spawn(Class::CatchUp, task).detach();
     }
 
-    fn start_rebuild(&self) {
-        let Some(partition) = self.weak_self.upgrade().filter(|_| self.repair.begin()) else {
+    fn start_rebuild(self) {
+        let Some(partition) = self
+            .partition
+            .weak_self
+            .upgrade()
+            .filter(|_| self.partition.repair.begin())
+        else {
             return;
         };
         let rebuilding = async move {
-            partition.rebuild().await;
-            partition.continue_repair();
+            partition.repair().rebuild().await;
+            partition.repair().continue_repair();
         };
-        spawn(Class::CatchUp, named(Work::OpenLog.on(self.id), rebuilding)).detach();
+        spawn(
+            Class::CatchUp,
+            named(Work::OpenLog.on(self.partition.id), rebuilding),
+        )
+        .detach();
     }
 
     /// Ends the running step of a repair, and starts the next one if damage remains.
-    fn continue_repair(&self) {
-        self.repair.end();
-        self.repair_if_damaged();
-        self.record_problem();
-        self.settle();
-        self.write();
-        self.queue_if_journaled();
+    fn continue_repair(self) {
+        self.partition.repair.end();
+        self.start_if_needed();
+        self.partition.record_problem();
+        self.partition.settle();
+        self.partition.writer().write();
+        self.partition.journal().queue_if_journaled();
     }
 
     /// Resumes a failed replica whose damage has since been rebuilt or truncated.
-    fn resume_repaired(&self) {
-        let is_busy = self.repair.is_running() || self.role.is_truncating();
-        if self.role.has_failed() && !is_busy && !self.log.is_latched() {
-            self.restart_after_repair();
-            self.record_problem();
-            self.settle();
+    fn resume_repaired(self) {
+        let is_busy = self.partition.repair.is_running() || self.partition.role.is_truncating();
+        if self.partition.role.has_failed() && !is_busy && !self.log().is_latched() {
+            self.partition.restart_after_repair();
+            self.partition.record_problem();
+            self.partition.settle();
         }
     }
 
     /// Returns whether skipping is deferred because an out-of-sync replica may have the records.
-    pub(super) fn awaits_other_copy(&self) -> bool {
-        let is_lost = self.repair.failed_rebuild.get().is_some() && self.repair.is_lost.get();
-        self.repair.action() == RepairAction::Skip
+    pub(super) fn awaits_other_copy(self) -> bool {
+        let is_lost = self
+            .partition
+            .repair
+            .failed_rebuild()
+            .is_some_and(|it| it.is_lost);
+        self.partition.repair.action() == RepairAction::Skip
             && !is_lost
-            && match self.is_damaged() {
-                true => self.repair.handover.borrow().is_possible(),
-                false => self.repair.awaits_other_copy(&self.online_sources()),
+            && match self.partition.is_damaged() {
+                true => self.partition.repair.can_hand_over(),
+                false => self
+                    .partition
+                    .repair
+                    .awaits_other_copy(&self.online_sources()),
             }
     }
 
     /// Returns the replicas that a skip can copy from.
-    pub(super) fn online_sources(&self) -> Vec<BrokerId> {
+    pub(super) fn online_sources(self) -> Vec<BrokerId> {
         // Brokers of earlier levels may lack the requests for that.
-        if (self.context.feature_level)() < MIRRORS {
+        if (self.partition.context.feature_level)() < MIRRORS {
             return Vec::new();
         }
-        let replicas = self.context.other_replicas.get().map(|it| it.of(self.id));
+        let replicas = self
+            .partition
+            .context
+            .other_replicas
+            .get()
+            .map(|it| it.of(self.partition.id));
         replicas
             .into_iter()
             .flatten()
@@ -191,73 +224,76 @@ impl Partition {
 
     /// Returns an in-sync set that lets this leader resign, if a log of the partition waits for a
     /// handover. The logs share one resignation, and each records the attempt.
-    pub(super) fn propose_successor(&self, epoch: BrokerEpoch) -> Option<Proposal> {
+    pub(super) fn propose_successor(self, epoch: BrokerEpoch) -> Option<Proposal> {
         let mut proposal = self.own_proposal(epoch);
-        for log in self.all_logs().flatten() {
-            proposal = log.own_proposal(epoch).or(proposal);
+        for log in self.partition.shared_isr().all_logs().flatten() {
+            proposal = log.repair().own_proposal(epoch).or(proposal);
         }
         proposal
     }
 
-    fn own_proposal(&self, epoch: BrokerEpoch) -> Option<Proposal> {
+    fn own_proposal(self, epoch: BrokerEpoch) -> Option<Proposal> {
         // A repaired leader that cannot resume its epoch also needs a successor.
-        let needs_successor =
-            self.is_stopped_after_repair() || self.is_damaged() && self.awaits_other_copy();
+        let needs_successor = self.is_stopped_after_repair()
+            || self.partition.is_damaged() && self.awaits_other_copy();
         if !needs_successor {
             return None;
         }
-        self.repair
-            .handover
-            .borrow_mut()
-            .propose(self.context.broker, epoch)
+        self.partition
+            .repair
+            .propose_handover(self.partition.context.broker, epoch)
     }
 
     /// Records that a follower requested the damaged records, which shows that it has no copy of
     /// them.
-    pub(crate) fn record_missing_copy(&self, follower: BrokerId) {
-        self.repair.record_missing_copy(follower);
-        self.repair_if_damaged();
+    pub(crate) fn record_missing_copy(self, follower: BrokerId) {
+        self.partition.repair.record_missing_copy(follower);
+        self.start_if_needed();
     }
 
     /// Returns `false` if the repair action must be chosen again.
-    async fn repair_damage(&self) -> bool {
-        match self.repair.action() {
+    async fn repair_damage(self) -> bool {
+        match self.partition.repair.action() {
             RepairAction::LeaveIsr | RepairAction::Withdraw => return true,
             RepairAction::Skip => {
                 if !self.skip_unavailable().await {
                     return false;
                 }
             }
-            RepairAction::Copy => match self.cut_damage().await {
+            RepairAction::Copy => match self.partition.truncator().cut_damage().await {
                 Ok(false) => {
                     // The metadata may be ahead of this replica's role.
                     sleep(RETRY_DELAY).await;
                     return false;
                 }
                 Ok(true) => millrace_log::warn!(
-                    partition = self.name(),
-                    from = self.log.accepted_end().0,
+                    partition = self.partition.name(),
+                    from = self.log().accepted_end().0,
                     "stored records were damaged: this replica is copying them from its leader again"
                 ),
                 Err(error) => {
-                    millrace_log::error!(partition = self.name(), %error, "cannot truncate a corrupt log");
+                    millrace_log::error!(partition = self.partition.name(), %error, "cannot truncate a corrupt log");
                 }
             },
         }
-        if !self.log.has_damage() {
-            self.repair.failed_rebuild.set(None);
+        if !self.log().has_damage() {
+            self.partition.repair.set_failed_rebuild(None);
         }
-        if !self.log.is_latched() {
-            self.memory.release_all();
+        if !self.log().is_latched() {
+            self.partition.memory.release_all();
             // A pending reset must not remove records that the replica has fetched again.
-            if !self.role.is_truncating() {
-                self.restart_after_repair();
+            if !self.partition.role.is_truncating() {
+                self.partition.restart_after_repair();
             }
         }
-        self.record_problem();
-        self.settle();
-        self.write();
+        self.partition.record_problem();
+        self.partition.settle();
+        self.partition.writer().write();
         true
+    }
+
+    pub(super) fn log(self) -> &'a PartitionLog {
+        &self.partition.log
     }
 }
 

@@ -33,9 +33,9 @@ impl Partition {
             let message = format!("offset {to} is above the high watermark {high_watermark}");
             return Err(Rejection::new(ErrorCode::OffsetOutOfRange, message));
         }
-        self.cursor_released(to).await?;
+        self.delays().cursor_released(to).await?;
         let from = self.log.log_start();
-        let log_start = self.set_log_start(to).await;
+        let log_start = self.writer().set_log_start(to).await;
         let log_start = log_start.map_err(|error| self.rejection(error.code(), error))?;
         if log_start > from {
             millrace_log::info!(

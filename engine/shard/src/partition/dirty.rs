@@ -65,7 +65,7 @@ impl Server {
             };
             if let Some(partition) = next.upgrade() {
                 partition.is_dirty.set(false);
-                partition.settle_journaled();
+                partition.journal().settle_journaled();
                 partition.notify_watchers();
             }
             time_slice.proceed().await;

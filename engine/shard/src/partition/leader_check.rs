@@ -3,6 +3,7 @@
 //! The leader may have damage that it has not found or repaired yet. These reads make it find the
 //! damage, and the follower remains a source for the repair.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{ChangeError, CopyRequest};
 
 use super::repair::while_needed;
-use super::{OtherReplicas, Partition, RESTART_TIMEOUT};
+use super::{OtherReplicas, Partition, PartitionLog, RESTART_TIMEOUT};
 use crate::budget::{MemoryBudget, Permit};
 
 /// Exceeds the sum of the leader's timeouts: in a rebuild, for an out-of-sync replica, and in a skip.
@@ -38,9 +39,18 @@ pub(super) enum LeaderCopy {
     Incomplete,
 }
 
-/// The result of the last check.
+/// The result of the last check, until records are removed.
+#[derive(Default)]
+pub(super) struct CheckCache(Cell<Option<LastCheck>>);
+
+impl CheckCache {
+    pub(super) fn clear(&self) {
+        self.0.set(None);
+    }
+}
+
 #[derive(Clone, Copy)]
-pub(super) struct LastCheck {
+struct LastCheck {
     key: (LeaderEpoch, Offset, Offset),
     ended_at: Instant,
     result: LeaderCopy,
@@ -63,56 +73,68 @@ enum Probe {
     TimedOut,
 }
 
-impl Partition {
+/// The queries about the leader's copy of this replica's records.
+#[derive(Clone, Copy)]
+pub(super) struct LeaderCheck<'a> {
+    pub(super) partition: &'a Partition,
+}
+
+impl<'a> LeaderCheck<'a> {
     /// Checks the leader's copy of the records from `from` on, and waits while it repairs them.
     /// Returns `None` if the leader changes, or the check is no longer needed.
     #[boxed]
-    pub(super) async fn check_leader_copy(
-        &self,
+    pub(super) async fn check_copy(
+        self,
         from: Offset,
         is_needed: &dyn Fn() -> bool,
     ) -> Result<Option<LeaderCopy>, ChangeError> {
-        let Some(replicas) = self.context.other_replicas.get() else {
+        let Some(replicas) = self.partition.context.other_replicas.get() else {
             return Ok(Some(LeaderCopy::Readable { start: from }));
         };
         // Only a partly recovered log must be read for this.
-        let permit = match self.is_damaged() {
-            true => Some(self.directory().checks.reserve(1).await),
+        let permit = match self.partition.is_damaged() {
+            true => Some(self.partition.directory().checks.reserve(1).await),
             false => None,
         };
-        let last = self.log.last_record(Offset(u64::MAX)).await?;
+        let last = self.log().last_record(Offset(u64::MAX)).await?;
         drop(permit);
         // Unreadable blocks can hide the last records.
         let end = last
             .map_or(from, |(it, _)| it.plus(1))
-            .max(self.committed_end());
-        let key = (self.leader_epoch(), from, end);
-        if let Some(last) = self.repair.last_check.get()
+            .max(self.partition.committed_end());
+        let key = (self.partition.leader_epoch(), from, end);
+        if let Some(last) = self.partition.last_check.0.get()
             && last.key == key
             && elapsed(last.ended_at) < RESULT_LIFETIME
         {
             return Ok(Some(last.result));
         }
         let result = self.probe_all(&**replicas, from..end, is_needed).await;
-        self.repair.last_check.set(result.map(|result| LastCheck {
-            key,
-            ended_at: now(),
-            result,
-        }));
+        self.partition
+            .last_check
+            .0
+            .set(result.map(|result| LastCheck {
+                key,
+                ended_at: now(),
+                result,
+            }));
         Ok(result)
     }
 
     async fn probe_all(
-        &self,
+        self,
         replicas: &dyn OtherReplicas,
         offsets: Range<Offset>,
         is_needed: &dyn Fn() -> bool,
     ) -> Option<LeaderCopy> {
-        let leader = replicas.leader(self.id);
-        let is_needed =
-            || is_needed() && self.closed.raised().is_none() && replicas.leader(self.id) == leader;
+        let leader = replicas.leader(self.partition.id);
+        let is_needed = || {
+            is_needed()
+                && self.partition.closed.raised().is_none()
+                && replicas.leader(self.partition.id) == leader
+        };
         let (mut start, mut has_loss) = (offsets.start, false);
-        let mut next = start.max(self.log.local_start());
+        let mut next = start.max(self.log().local_start());
         while let Some(local) = self.next_local_range(next..offsets.end).await {
             next = match self.probe(replicas, leader?, &local, &is_needed).await? {
                 Probe::Readable(end) => end,
@@ -135,11 +157,11 @@ impl Partition {
         })
     }
 
-    async fn next_local_range(&self, mut offsets: Range<Offset>) -> Option<LocalRange> {
+    async fn next_local_range(self, mut offsets: Range<Offset>) -> Option<LocalRange> {
         while !offsets.is_empty() {
-            let _permit = self.directory().checks.reserve(1).await;
+            let _permit = self.partition.directory().checks.reserve(1).await;
             let (mut records, mut end) = (Vec::<Range<Offset>>::new(), offsets.start.plus(1));
-            match self.log.read_copy(&unanchored(&offsets)).await {
+            match self.log().read_copy(&unanchored(&offsets)).await {
                 Ok(frames) => {
                     for header in self.headers(&frames) {
                         end = end.max(header.next_offset());
@@ -171,7 +193,7 @@ impl Partition {
 
     /// Repeats a read from the leader until the result is final.
     async fn probe(
-        &self,
+        self,
         replicas: &dyn OtherReplicas,
         leader: BrokerId,
         local: &LocalRange,
@@ -184,16 +206,16 @@ impl Partition {
         {
             let mut is_intact = false;
             match replicas
-                .read(leader, self.id, unanchored(&local.offsets))
+                .read(leader, self.partition.id, unanchored(&local.offsets))
                 .await
             {
                 Ok(Ok(frames)) => {
-                    self.context.throttle_reader(frames.len()).await;
+                    self.partition.context.throttle_reader(frames.len()).await;
                     if let Some(probe) = self.compare_copy(local, &frames) {
                         return Some(probe);
                     }
                 }
-                Ok(Err(gap)) => match replicas.describe(leader, self.id).await {
+                Ok(Err(gap)) => match replicas.describe(leader, self.partition.id).await {
                     Some(log) if offset < log.start => return Some(Probe::BeforeStart(log.start)),
                     Some(log) if log.is_faulty => {}
                     Some(log) if offset >= log.end => return Some(Probe::End),
@@ -218,7 +240,7 @@ impl Partition {
                 return Some(Probe::TimedOut);
             }
             if backoff == MAX_BACKOFF && !std::mem::replace(&mut has_warned, true) {
-                millrace_log::warn!(partition = self.name(), %offset, "the replica keeps its log and stays out of sync, because its leader cannot supply records that it has");
+                millrace_log::warn!(partition = self.partition.name(), %offset, "the replica keeps its log and stays out of sync, because its leader cannot supply records that it has");
             }
             sleep(backoff).await;
             (was_intact, backoff) = (is_intact, MAX_BACKOFF.min(backoff * 2));
@@ -226,9 +248,10 @@ impl Partition {
         None
     }
 
-    async fn read_permit(&self, leader: BrokerId, is_retry: bool) -> Permit {
+    async fn read_permit(self, leader: BrokerId, is_retry: bool) -> Permit {
         let new = || MemoryBudget::new(MAX_CONCURRENT_READS, usize::MAX);
         let permits = self
+            .partition
             .context
             .leader_reads
             .borrow_mut()
@@ -239,10 +262,10 @@ impl Partition {
     }
 
     /// Returns `None` if the leader's frames are invalid.
-    fn compare_copy(&self, local: &LocalRange, frames: &[u8]) -> Option<Probe> {
+    fn compare_copy(self, local: &LocalRange, frames: &[u8]) -> Option<Probe> {
         // Without compaction, an empty frame replaces records that an earlier leader has lost.
-        let is_compacted = self.log.settings().cleanup_policy.compacts()
-            || self.log.compacted_end() > Offset::ZERO;
+        let is_compacted = self.log().settings().cleanup_policy.compacts()
+            || self.log().compacted_end() > Offset::ZERO;
         let (mut end, mut lacks_batch) = (Offset::ZERO, false);
         for header in self.headers(frames) {
             end = header.next_offset().min(local.offsets.end);
@@ -258,34 +281,38 @@ impl Partition {
         })
     }
 
-    fn headers(&self, frames: &[u8]) -> impl Iterator<Item = FrameHeader> {
-        Frame::iter_stored(frames, self.id.checksum_seed()).map(|it| *it.header())
+    fn headers(self, frames: &[u8]) -> impl Iterator<Item = FrameHeader> {
+        Frame::iter_stored(frames, self.partition.id.checksum_seed()).map(|it| *it.header())
     }
 
     /// Returns the start of the leader's local log, or `None` if it cannot be asked.
-    pub(super) async fn leader_start(&self) -> Option<Offset> {
-        let replicas = self.context.other_replicas.get()?;
+    pub(super) async fn leader_start(self) -> Option<Offset> {
+        let replicas = self.partition.context.other_replicas.get()?;
         let log = replicas
-            .describe(replicas.leader(self.id)?, self.id)
+            .describe(replicas.leader(self.partition.id)?, self.partition.id)
             .await?;
         Some(log.start)
     }
 
     /// Returns whether the leader has the record of `epoch` at `offset`, or `None` if it cannot be
     /// asked. An earlier release is trusted.
-    pub(super) async fn leader_has_in(&self, offset: Offset, epoch: LeaderEpoch) -> Option<bool> {
-        let Some(replicas) = self.context.other_replicas.get() else {
+    pub(super) async fn leader_has_in(self, offset: Offset, epoch: LeaderEpoch) -> Option<bool> {
+        let Some(replicas) = self.partition.context.other_replicas.get() else {
             return Some(true);
         };
-        let leader = replicas.leader(self.id)?;
+        let leader = replicas.leader(self.partition.id)?;
         let request = CopyRequest {
             offsets: offset..offset.plus(1),
             anchor: Some((offset, epoch)),
         };
-        match replicas.read(leader, self.id, request).await {
+        match replicas.read(leader, self.partition.id, request).await {
             Ok(copy) => Some(copy.is_ok()),
             Err(rejection) => (rejection.code == ErrorCode::InvalidRequest).then_some(true),
         }
+    }
+
+    fn log(self) -> &'a PartitionLog {
+        &self.partition.log
     }
 }
 

@@ -11,7 +11,7 @@ use millrace_runtime::sleep;
 use millrace_storage::MAX_WRITE_DELAY;
 use millrace_storage::disk::BLOCK_LEN;
 
-use super::Partition;
+use super::Writer;
 use crate::clock;
 
 /// Delayed writes may hold the shard's memory budget divided by this.
@@ -38,35 +38,35 @@ impl Drop for DelayedBytes<'_> {
     }
 }
 
-impl Partition {
+impl Writer<'_> {
     /// Waits until the frames below `end` must be written, or another task has written them.
-    pub(super) async fn linger(&self, end: Offset) {
-        if !self.log.may_delay_write() {
+    pub(super) async fn linger(self, end: Offset) {
+        if !self.log().may_delay_write() {
             return;
         }
         let delay = self
-            .log
+            .log()
             .time_to_flush(clock::timestamp())
             .min(MAX_WRITE_DELAY);
         if delay.is_zero() {
             return;
         }
         let ended = async {
-            self.closed().await;
+            self.partition.closed().await;
         };
         or(self.settle_while_delayed(end), or(ended, sleep(delay))).await;
     }
 
-    async fn settle_while_delayed(&self, end: Offset) {
-        let limit = self.context.budget.limit() / MEMORY_DIVISOR;
-        let total = &self.context.delayed_bytes;
+    async fn settle_while_delayed(self, end: Offset) {
+        let limit = self.partition.context.budget.limit() / MEMORY_DIVISOR;
+        let total = &self.partition.context.delayed_bytes;
         let mut bytes = DelayedBytes { total, bytes: 0 };
-        while self.log.written_end() < end
-            && self.log.may_delay_write()
-            && bytes.set(self.log.pending_bytes() + BLOCK_LEN) <= limit
+        while self.log().written_end() < end
+            && self.log().may_delay_write()
+            && bytes.set(self.log().pending_bytes() + BLOCK_LEN) <= limit
         {
-            let changed = self.log.changed();
-            self.settle();
+            let changed = self.log().changed();
+            self.partition.settle();
             changed.await;
         }
     }

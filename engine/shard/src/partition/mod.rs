@@ -21,12 +21,12 @@ mod device;
 mod directory;
 mod dirty;
 mod frame_memory;
+mod handles;
 mod handover;
 mod held_back;
 mod journaling;
 mod leader_check;
 mod linger;
-mod mirror;
 mod other_copies;
 mod outages;
 pub mod problems;
@@ -55,8 +55,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{
-    Companion, Companions, ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, RecordBatch,
-    Timestamp, TopicSettings, TransactionFlow, TransactionMarker,
+    Companion, ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, RecordBatch, Timestamp,
+    TopicSettings, TransactionFlow, TransactionMarker,
 };
 use millrace_replication::Rejection;
 use millrace_replication::partition::{Acks, Input};
@@ -73,11 +73,14 @@ use crate::metrics::{ShardMetrics, Stage};
 use crate::notice::Signal;
 use crate::partition::replicas::ReplicaContext;
 use crate::trace::{Reception, Trace};
-pub use admission::AppendFailure;
-use admission::{Restriction, Restrictions};
+use admission::Restrictions;
+pub use admission::{AppendFailure, TopicRules};
+use companions::TopicCompanions;
 use confirmation::Confirmation;
+pub use damage::Repair;
 pub use damage::{partition_name, reader_id, skip_damage};
 use delays::DelayState;
+pub use delays::Delays;
 pub use delays::{DelayLimits, DelayValidator};
 pub use device::DeviceWatch;
 pub use directory::{Admission, Directory, DirectoryParts};
@@ -86,14 +89,18 @@ pub use held_back::BlockingTransaction;
 pub(crate) use journaling::FULL_SPEED_FILL;
 use journaling::Member;
 pub use journaling::{JournalGroup, Journaling, Journals};
+use leader_check::CheckCache;
 pub use other_copies::RESTART_TIMEOUT;
 pub use reading::{LogRead, RemoteTier, Source, SourceOffsets};
+pub use records::Validator;
 pub use records::{BatchRejection, MAX_LISTED_RECORDS, ValidationLevel, ValidationSampler};
 pub use repair::RepairAction;
 use repair::RepairState;
 use report_filter::ReportFilter;
 pub use role::BucketEnd;
+pub use role::Candidate;
 use role::RoleState;
+pub use role::Truncator;
 pub use schedulers::device_schedulers;
 pub use sequences::{stamp_of, stamp_of_frame};
 pub use sources::{CopyResponse, OtherReplica, OtherReplicas, Sources};
@@ -104,6 +111,7 @@ pub use tier_status::{Comparison, Tier, UploadTask};
 use waiting::{PendingAcks, UnsettledFrame};
 pub use watchers::Watcher;
 use watchers::Watchers;
+pub use writer::Writer;
 use writer::WriterState;
 
 /// The log of a partition on the shard's disk.
@@ -126,12 +134,12 @@ pub struct Partition {
     /// Only a partition of a read-only topic has this.
     source: Option<Box<Source>>,
     restrictions: Restrictions,
-    /// The companions of this log's topic.
-    companions: Cell<Companions>,
+    companions: TopicCompanions,
     waiting: PendingAcks,
     memory: FrameMemory,
     writer: WriterState,
     repair: RepairState,
+    last_check: CheckCache,
     upload: UploadLink,
     reports: ReportFilter,
     member: Member,
@@ -147,7 +155,7 @@ pub struct Partition {
 /// A complete record batch as a producer sent it.
 #[derive(Clone, Copy)]
 pub enum BatchInput<'a> {
-    /// The chunks of a frame, with the result of [`Partition::check_frame`].
+    /// The chunks of a frame, with the result of [`Validator::check_frame`].
     Frame(&'a [Bytes], Result<(), ErrorCode>),
     /// A transactional frame; see [`Self::InTransaction`].
     FrameInTransaction(&'a [Bytes], Result<(), ErrorCode>, Option<Guard>),
@@ -187,7 +195,8 @@ impl BatchInput<'_> {
         }
     }
 
-    fn stamp(&self) -> Option<ProducerStamp> {
+    /// Returns the stamp of an idempotent producer.
+    pub fn stamp(&self) -> Option<ProducerStamp> {
         match self {
             Self::Frame(chunks, _) | Self::FrameInTransaction(chunks, ..) => stamp_of_frame(chunks),
             Self::Batch(batch) | Self::InTransaction(batch, _) => stamp_of(batch),
@@ -217,7 +226,7 @@ pub struct ProducedBatch<'a> {
     pub acks: Acks,
 }
 
-/// Splits the result of [`Partition::check_frame`] into the permit for the frame's growth and the
+/// Splits the result of [`Validator::check_frame`] into the permit for the frame's growth and the
 /// validation result.
 pub fn split_check_result(
     result: Result<Option<Permit>, ErrorCode>,
@@ -258,11 +267,12 @@ impl Partition {
             source: Source::of(id, &log.settings()),
             log,
             directory: RefCell::new(directory),
-            companions: Cell::default(),
+            companions: TopicCompanions::default(),
             waiting: PendingAcks::default(),
             memory: FrameMemory::default(),
             writer: WriterState::default(),
             repair: RepairState::new(),
+            last_check: CheckCache::default(),
             upload: UploadLink::default(),
             reports: ReportFilter::default(),
             member: Member::default(),
@@ -408,7 +418,7 @@ impl Partition {
         for acks in [Acks::All, Acks::Leader] {
             self.fail_above(acks, Offset::ZERO, reason);
         }
-        self.end_sessions();
+        self.sessions().end_all();
         self.context.problems.record(
             self.id,
             None,
@@ -484,7 +494,7 @@ impl Partition {
     }
 
     /// Builds an error whose message names the partition and, if it is the cause, the full disk.
-    fn rejection(&self, code: ErrorCode, reason: impl std::fmt::Display) -> Rejection {
+    pub fn rejection(&self, code: ErrorCode, reason: impl std::fmt::Display) -> Rejection {
         let name = self.name();
         let problem = self.log.problem();
         let cause = problem.filter(|_| code == ErrorCode::KafkaStorageError);
@@ -542,7 +552,7 @@ impl Partition {
         self.waiting.push(acks, frame);
         // A duplicate, or any frame with write.caching, may be acknowledged at once.
         self.settle();
-        self.write();
+        self.writer().write();
         self.record_deadline();
     }
 
@@ -557,7 +567,7 @@ impl Partition {
     pub(crate) fn apply_settings(&self, settings: Rc<TopicSettings>) {
         let min = settings.min_insync_replicas;
         self.restrictions
-            .set(Restriction::Mirror, settings.mirror.is_some());
+            .configure(&settings, self.delays.is_some());
         self.log.apply_settings(settings);
         self.tier().schedule_link();
         self.record_deadline();

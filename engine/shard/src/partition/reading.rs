@@ -167,7 +167,7 @@ impl Partition {
     /// Handles a read error and returns the error code for the reader.
     pub fn read_failed(&self, error: &ReadError) -> ErrorCode {
         if self.log.has_damage() {
-            self.repair_if_damaged();
+            self.repair().start_if_needed();
         }
         error.code()
     }

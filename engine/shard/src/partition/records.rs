@@ -154,12 +154,18 @@ enum Inspection {
     OverLimit,
 }
 
-impl Partition {
+/// The validation of produced records.
+#[derive(Clone, Copy)]
+pub struct Validator<'a> {
+    pub(super) partition: &'a Partition,
+}
+
+impl Validator<'_> {
     /// Validates a batch's records and replaces the batch if the topic stores it differently.
     /// Returns `None` if that would take too long on the shard; the caller then uses
     /// [`Self::check_records`].
     pub fn validate_records(
-        &self,
+        self,
         batch: &mut Bytes,
         validation: ValidationLevel,
     ) -> Option<Result<(), BatchRejection>> {
@@ -183,7 +189,7 @@ impl Partition {
     /// # Errors
     /// The reason why the batch is rejected.
     pub async fn check_records(
-        &self,
+        self,
         batch: &mut Bytes,
         validation: ValidationLevel,
         budget: &MemoryBudget,
@@ -216,7 +222,9 @@ impl Partition {
             return Ok(None);
         }
         let message = format!("the records decompress to more than {limit} bytes");
-        self.stats.count_rejected(ErrorCode::MessageTooLarge);
+        self.partition
+            .stats
+            .count_rejected(ErrorCode::MessageTooLarge);
         Err(Rejection::new(ErrorCode::MessageTooLarge, message).into())
     }
 
@@ -225,7 +233,7 @@ impl Partition {
     /// # Errors
     /// The reason why the frame is rejected.
     pub async fn check_frame(
-        &self,
+        self,
         frame: &mut Vec<Bytes>,
         sampler: &ValidationSampler,
         budget: &MemoryBudget,
@@ -246,18 +254,18 @@ impl Partition {
             rejected.rejection.code
         })?;
         // A client seals its frames for the partition, not for the waiting log.
-        if batch.as_ptr() != sent.as_ptr() || self.delays.is_some() {
-            let reframed = frame_for_batch(self.id, &batch);
+        if batch.as_ptr() != sent.as_ptr() || self.partition.delays().is_enabled() {
+            let reframed = frame_for_batch(self.partition.id, &batch);
             *frame = vec![reframed.map_err(|error| error.code())?.into()];
             // The caller waited only for room for the original size.
-            self.room(frame[0].len()).await;
+            self.partition.room(frame[0].len()).await;
         }
         Ok(growth)
     }
 
     /// Identifies the records that made the log reject a batch, if the batch is small enough to
     /// inspect on the shard.
-    pub fn find_invalid_records(&self, rejection: Rejection, batch: &[u8]) -> BatchRejection {
+    pub fn find_invalid_records(self, rejection: Rejection, batch: &[u8]) -> BatchRejection {
         let is_record_error = matches!(
             rejection.code,
             ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp
@@ -278,17 +286,17 @@ impl Partition {
         BatchRejection { rejection, records }
     }
 
-    fn requirements(&self) -> TopicRequirements {
-        let mut requirements = TopicRequirements::from_settings(&self.log.settings());
-        requirements.needs_key |= self.delays.as_ref().is_some_and(|it| it.needs_key.get());
+    fn requirements(self) -> TopicRequirements {
+        let mut requirements = TopicRequirements::from_settings(&self.partition.log.settings());
+        requirements.needs_key |= self.partition.delays().needs_key();
         if requirements.max_delay_ms > 0 {
-            requirements.delay_validator = self.context.delay_validator.get().copied();
+            requirements.delay_validator = self.partition.context.delay_validator.get().copied();
         }
         requirements
     }
 
     fn validation_result(
-        &self,
+        self,
         inspected: Inspection,
         batch: &mut Bytes,
     ) -> Option<Result<(), BatchRejection>> {
@@ -299,7 +307,7 @@ impl Partition {
                 Some(Ok(()))
             }
             Inspection::Rejected(rejected) => {
-                self.stats.count_rejected(rejected.rejection.code);
+                self.partition.stats.count_rejected(rejected.rejection.code);
                 Some(Err(rejected))
             }
             Inspection::OverLimit => None,

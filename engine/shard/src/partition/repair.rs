@@ -2,36 +2,42 @@
 //! repair.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_model::{BrokerId, Offset};
+use millrace_model::{BrokerEpoch, BrokerId, Offset};
 use millrace_replication::cluster;
-use millrace_replication::partition::Assignment;
+use millrace_replication::partition::{Assignment, BrokerStatus, Proposal};
 use millrace_runtime::sleep;
 
 use super::handover::Handover;
-use super::leader_check::LastCheck;
 use super::other_copies::OtherCopies;
 use super::outages::Outages;
 
 /// The repair that applies to a replica if its log is damaged, and whether it is running.
+///
+/// **Invariant:** at most one step of a repair runs at a time.
 pub(super) struct RepairState {
     /// Depends on the in-sync set.
     action: Cell<RepairAction>,
     is_running: Cell<bool>,
-    /// The action that applied when the other replicas could not supply the damaged records.
-    pub(super) failed_rebuild: Cell<Option<RepairAction>>,
-    /// Whether all of them responded then, so that none is worth waiting for.
-    pub(super) is_lost: Cell<bool>,
-    pub(super) outages: Rc<Outages>,
-    pub(super) last_check: Cell<Option<LastCheck>>,
+    failed_rebuild: Cell<Option<FailedRebuild>>,
+    outages: Rc<Outages>,
     /// The first offset at which the log is known to differ from the leader's.
-    pub(super) differs_from: Cell<Option<Offset>>,
+    differs_from: Cell<Option<Offset>>,
     other_copies: RefCell<OtherCopies>,
-    pub(super) handover: RefCell<Handover>,
+    handover: RefCell<Handover>,
+}
+
+/// A rebuild for which the other replicas could not supply the damaged records.
+#[derive(Clone, Copy)]
+pub(super) struct FailedRebuild {
+    /// The action that applied then.
+    pub(super) action: RepairAction,
+    /// Whether all of them responded, so that none is worth waiting for.
+    pub(super) is_lost: bool,
 }
 
 impl RepairState {
@@ -40,9 +46,7 @@ impl RepairState {
             action: Cell::new(RepairAction::LeaveIsr),
             is_running: Cell::new(false),
             failed_rebuild: Cell::new(None),
-            is_lost: Cell::new(false),
             outages: Rc::default(),
-            last_check: Cell::new(None),
             differs_from: Cell::new(None),
             other_copies: RefCell::default(),
             handover: RefCell::default(),
@@ -92,7 +96,45 @@ impl RepairState {
     }
 
     pub(super) fn end(&self) {
+        debug_assert!(self.is_running(), "only a running step ends");
         self.is_running.set(false);
+    }
+
+    pub(super) fn set_failed_rebuild(&self, failure: Option<FailedRebuild>) {
+        self.failed_rebuild.set(failure);
+    }
+
+    pub(super) fn set_differs_from(&self, offset: Option<Offset>) {
+        self.differs_from.set(offset);
+    }
+
+    /// Records which brokers could take over from a damaged leader.
+    pub(super) fn update_brokers(&self, statuses: &BTreeMap<BrokerId, BrokerStatus>) {
+        self.handover.borrow_mut().update_brokers(statuses);
+    }
+
+    pub(super) fn propose_handover(&self, from: BrokerId, epoch: BrokerEpoch) -> Option<Proposal> {
+        self.handover.borrow_mut().propose(from, epoch)
+    }
+
+    pub(super) fn finish_handover(&self) {
+        self.handover.borrow_mut().finish();
+    }
+
+    pub(super) fn can_hand_over(&self) -> bool {
+        self.handover.borrow().is_possible()
+    }
+
+    pub(super) fn failed_rebuild(&self) -> Option<FailedRebuild> {
+        self.failed_rebuild.get()
+    }
+
+    pub(super) fn differs_from(&self) -> Option<Offset> {
+        self.differs_from.get()
+    }
+
+    pub(super) fn outages(&self) -> &Rc<Outages> {
+        &self.outages
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -11,53 +11,62 @@ use crate::metrics::Counter;
 /// Length of a prefix that covers the 61-byte batch header.
 const BATCH_HEAD_LEN: usize = 64;
 
-impl Partition {
+/// The check that keeps an idempotent producer's batches in order after a rejection.
+#[derive(Clone, Copy)]
+pub(super) struct SequenceGuard<'a> {
+    pub(super) partition: &'a Partition,
+}
+
+impl SequenceGuard<'_> {
     /// Checks that a batch may proceed to sequence validation.
     ///
     /// # Errors
     /// The code of an earlier rejected batch that this one follows.
     pub(super) fn check_order(
-        &self,
+        self,
         stamp: impl Fn() -> Option<ProducerStamp>,
     ) -> Result<(), ErrorCode> {
-        let rejected_sequences = &self.context.rejected_sequences;
+        let rejected_sequences = &self.partition.context.rejected_sequences;
         if rejected_sequences.is_empty() {
             return Ok(());
         }
         let Some(stamp) = stamp() else {
             return Ok(());
         };
-        let is_in_sequence = self.log.is_in_sequence(&stamp);
+        let is_in_sequence = self.partition.log.is_in_sequence(&stamp);
         if is_in_sequence {
-            rejected_sequences.forget_committed(self.id, stamp, |base_sequence| {
-                let offset = self.log.offset_of_batch(&ProducerStamp {
+            rejected_sequences.forget_committed(self.partition.id, stamp, |base_sequence| {
+                let offset = self.partition.log.offset_of_batch(&ProducerStamp {
                     base_sequence,
                     ..stamp
                 });
-                offset.is_some_and(|offset| offset >= self.last_high_watermark())
+                offset.is_some_and(|offset| offset >= self.partition.last_high_watermark())
             });
         }
-        match rejected_sequences.rejects(self.id, stamp, is_in_sequence) {
+        match rejected_sequences.rejects(self.partition.id, stamp, is_in_sequence) {
             Some(code) => Err(code),
             None => Ok(()),
         }
     }
 
     /// Counts an append that failed because producer state is at its limit.
-    pub(super) fn count_rejected_producer(&self, error: &AppendError) {
+    pub(super) fn count_rejected_producer(self, error: &AppendError) {
         if let AppendError::Sequence(SequenceError::TooManyProducers { .. }) = error {
-            self.stats.count(Counter::ProducersRefused);
+            self.partition.stats.count(Counter::ProducersRefused);
         }
     }
 
     /// Records that a batch was rejected.
     pub(super) fn record_rejected(
-        &self,
+        self,
         stamp: impl Fn() -> Option<ProducerStamp>,
         code: ErrorCode,
     ) {
         if let Some(stamp) = stamp() {
-            self.context.rejected_sequences.record(self.id, stamp, code);
+            self.partition
+                .context
+                .rejected_sequences
+                .record(self.partition.id, stamp, code);
         }
     }
 }

@@ -122,7 +122,7 @@ impl Partition {
     /// outcome is unknown.
     pub(super) fn fail_above(&self, acks: Acks, end: Offset, code: ErrorCode) {
         for frame in self.waiting.take_above(acks, end) {
-            self.record_rejected(|| frame.producer, code);
+            self.sequences().record_rejected(|| frame.producer, code);
             self.stats.count_rejected(code);
             let outcome = Outcome::rejected(code, self.log.log_start());
             frame.completion.settle(frame.slot, outcome);

@@ -3,7 +3,6 @@
 
 use std::cell::Cell;
 use std::pin::pin;
-use std::rc::Rc;
 
 use futures_lite::future::or;
 use millrace_macros::boxed;
@@ -12,9 +11,9 @@ use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, spawn};
 use millrace_storage::ChangeError;
 
-use super::Partition;
 use super::device::Writes;
 use super::journaling::DirectWriteGuard;
+use super::{Partition, PartitionLog};
 use crate::clock;
 use crate::metrics::Counter;
 
@@ -24,74 +23,83 @@ pub(super) struct WriterState {
     is_running: Cell<bool>,
 }
 
-impl Partition {
+/// The writer, which makes appended frames durable.
+#[derive(Clone, Copy)]
+pub struct Writer<'a> {
+    pub(super) partition: &'a Partition,
+}
+
+impl<'a> Writer<'a> {
     /// Hands unwritten data to the journal or the writer task, unless one of them is at work.
-    pub fn write(&self) {
-        if self.writer.is_running.get() {
+    pub fn write(self) {
+        if self.partition.writer.is_running.get() {
             return;
         }
-        if self.member.is_waiting() {
-            return self.rejoin_journal();
+        if self.partition.member.is_waiting() {
+            return self.partition.journal().rejoin();
         }
-        if !self.needs_writer() || self.join_journal() {
+        if !self.partition.journal().needs_writer() || self.partition.journal().join() {
             return;
         }
-        let Some(partition) = self.weak_self.upgrade() else {
+        let Some(partition) = self.partition.weak_self.upgrade() else {
             return;
         };
-        self.writer.is_running.set(true);
-        let writing = async move { partition.run_writer().await };
-        let writing = named(Work::WriteLog.on(self.id), writing);
+        self.partition.writer.is_running.set(true);
+        let writing = async move { partition.writer().run().await };
+        let writing = named(Work::WriteLog.on(self.partition.id), writing);
         spawn(Class::Foreground, writing).detach();
     }
 
-    async fn run_writer(self: Rc<Self>) {
-        while self.needs_writer() && !self.join_journal() {
-            if self.log.settings().write_caching || self.log.deferred_from().is_some() {
+    async fn run(self) {
+        debug_assert!(self.partition.writer.is_running.get());
+        while self.partition.journal().needs_writer() && !self.partition.journal().join() {
+            if self.log().settings().write_caching || self.log().deferred_from().is_some() {
                 self.write_cached().await;
                 continue;
             }
-            if self.awaits_journal() {
-                self.write_to_log(None, pin!(self.joined())).await;
+            if self.partition.journal().awaits_journal() {
+                self.write_to_log(None, pin!(self.partition.journal().joined()))
+                    .await;
                 continue;
             }
-            let Some(permit) = self.write_permit().await else {
+            let Some(permit) = self.partition.journal().write_permit().await else {
                 continue;
             };
-            if permit.was_awaited() && self.join_journal() {
+            if permit.was_awaited() && self.partition.journal().join() {
                 // The journal has become usable during the wait for the permit.
                 break;
             }
-            if self.awaits_journal() {
+            if self.partition.journal().awaits_journal() {
                 continue;
             }
             let direct_write = Some(
-                self.directory()
+                self.partition
+                    .directory()
                     .journaling
-                    .start_direct_write(self.log.volatile_bytes()),
+                    .start_direct_write(self.log().volatile_bytes()),
             );
             match permit.is_for_one_write {
                 true => {
-                    self.write_to_log(direct_write, pin!(self.log.write_next()))
+                    self.write_to_log(direct_write, pin!(self.log().write_next()))
                         .await
                 }
                 false => {
-                    self.write_to_log(direct_write, pin!(self.log.write_pending()))
+                    self.write_to_log(direct_write, pin!(self.log().write_pending()))
                         .await
                 }
             }
         }
-        self.writer.is_running.set(false);
+        self.partition.writer.is_running.set(false);
     }
 
-    async fn write_cached(&self) {
+    async fn write_cached(self) {
         let end = self
-            .log
+            .log()
             .deferred_from()
-            .map_or(self.log.accepted_end(), |first| first.plus(1));
+            .map_or(self.log().accepted_end(), |first| first.plus(1));
         self.linger(end).await;
-        let permit = self.write_permit().await;
-        let writing = pin!(self.log.write_delayed(end, clock::timestamp()));
+        let permit = self.partition.journal().write_permit().await;
+        let writing = pin!(self.log().write_delayed(end, clock::timestamp()));
         self.write_to_log(None, writing).await;
         drop(permit);
     }
@@ -99,46 +107,46 @@ impl Partition {
     /// Runs a write to the log's own files and settles frames as it progresses. Pin a large
     /// `writing` first, because this future holds its argument twice.
     pub(super) async fn write_to_log(
-        &self,
+        self,
         direct_write: Option<DirectWriteGuard>,
         writing: impl Future<Output = ()>,
     ) {
-        let directory = self.directory();
-        let writes = directory.device.begin(self.log.written_end());
+        let directory = self.partition.directory();
+        let writes = directory.device.begin(self.log().written_end());
         let settling = self.settle_on_change(&writes, direct_write.as_ref());
         or(writing, settling).await;
-        self.settle();
+        self.partition.settle();
         self.record_written(&writes, direct_write.as_ref());
     }
 
     /// Makes the frames that were accepted before the call durable in the log's own files.
     #[boxed]
-    pub async fn flush(&self) -> Result<(), ChangeError> {
-        self.occupy_device(self.log.flush_to(self.log.accepted_end()))
+    pub async fn flush(self) -> Result<(), ChangeError> {
+        self.occupy_device(self.log().flush_to(self.log().accepted_end()))
             .await
     }
 
     /// Durably advances the log start offset, and returns it.
     #[boxed]
-    pub async fn set_log_start(&self, to: Offset) -> Result<Offset, ChangeError> {
-        self.occupy_device(self.log.set_log_start(to)).await
+    pub async fn set_log_start(self, to: Offset) -> Result<Offset, ChangeError> {
+        self.occupy_device(self.log().set_log_start(to)).await
     }
 
     /// Runs work that may take the writer's place, and resumes writing as soon as it is free.
-    async fn occupy_device<T>(&self, work: impl Future<Output = T>) -> T {
+    async fn occupy_device<T>(self, work: impl Future<Output = T>) -> T {
         let result = self.settle_during(work).await;
-        self.settle();
+        self.partition.settle();
         self.write();
         result
     }
 
     /// Runs log maintenance and settles frames as it progresses. Maintenance writes the frames that
     /// arrive while it seals a segment, and their results must not wait for the deletions after it.
-    pub(crate) async fn settle_during<T>(&self, maintenance: impl Future<Output = T>) -> T {
+    pub(crate) async fn settle_during<T>(self, maintenance: impl Future<Output = T>) -> T {
         let settling = async {
             loop {
-                let changed = self.log.changed();
-                self.settle();
+                let changed = self.log().changed();
+                self.partition.settle();
                 changed.await;
                 // Maintenance limits its own writes.
                 self.write();
@@ -147,42 +155,46 @@ impl Partition {
         or(maintenance, settling).await
     }
 
-    fn record_written(&self, writes: &Writes<'_>, direct_write: Option<&DirectWriteGuard>) {
-        let duration = writes.record_written(self.log.written_end());
+    fn record_written(self, writes: &Writes<'_>, direct_write: Option<&DirectWriteGuard>) {
+        let duration = writes.record_written(self.log().written_end());
         if let Some((direct_write, duration)) = direct_write.zip(duration) {
             // A leader reports the wait of each batch instead.
-            if !self.is_leader() {
-                self.log.record_device_wait(duration);
+            if !self.partition.is_leader() {
+                self.log().record_device_wait(duration);
             }
-            self.stats.count(Counter::LogWrites);
-            direct_write.record_completed(self.log.volatile_bytes());
+            self.partition.stats.count(Counter::LogWrites);
+            direct_write.record_completed(self.log().volatile_bytes());
         }
     }
 
     /// Settles frames whenever data becomes durable. Never returns.
-    async fn settle_on_change(&self, writes: &Writes<'_>, direct_write: Option<&DirectWriteGuard>) {
+    async fn settle_on_change(self, writes: &Writes<'_>, direct_write: Option<&DirectWriteGuard>) {
         loop {
-            let changed = self.log.changed();
-            self.settle();
+            let changed = self.log().changed();
+            self.partition.settle();
             self.prepare_space();
             self.record_written(writes, direct_write);
-            if !self.is_settled() {
-                writes.spin_for_write(self.log.pending_bytes());
+            if !self.partition.is_settled() {
+                writes.spin_for_write(self.log().pending_bytes());
             }
             changed.await;
         }
     }
 
     /// Starts a task that preallocates space in the log's file, if needed.
-    fn prepare_space(&self) {
-        if self.log.needs_preallocation()
-            && let Some(partition) = self.weak_self.upgrade()
+    fn prepare_space(self) {
+        if self.log().needs_preallocation()
+            && let Some(partition) = self.partition.weak_self.upgrade()
         {
             // The task keeps the partition alive. Otherwise the log could be reopened meanwhile and
             // have two writers.
             let preparing = async move { partition.log.prepare_space().await };
-            let preparing = named(Work::PrepareSpace.on(self.id), preparing);
+            let preparing = named(Work::PrepareSpace.on(self.partition.id), preparing);
             spawn(Class::Foreground, preparing).detach();
         }
+    }
+
+    pub(super) fn log(self) -> &'a PartitionLog {
+        &self.partition.log
     }
 }

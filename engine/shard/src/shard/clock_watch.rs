@@ -43,22 +43,28 @@ pub async fn restore_clock(
     }
 }
 
-impl Shard {
-    pub(super) fn watch_clock(self: &Rc<Self>) {
-        tasks::foreground(announce_steps(Rc::clone(self)));
-        if self.id() == ShardId(0) {
-            tasks::background(store_periodically(Rc::clone(self)));
+/// The supervision of the broker's clock.
+#[derive(Clone, Copy)]
+pub(super) struct ClockWatch<'a> {
+    pub(super) shard: &'a Shard,
+}
+
+impl ClockWatch<'_> {
+    pub(super) fn start(self) {
+        tasks::foreground(announce_steps(self.shard.to_rc()));
+        if self.shard.id() == ShardId(0) {
+            tasks::background(store_periodically(self.shard.to_rc()));
         }
     }
 
     /// Stores the clock for the next start. Returns whether that has succeeded.
-    pub(super) async fn store_clock(&self) -> bool {
-        let directories = self.directories();
+    pub(super) async fn store(self) -> bool {
+        let directories = self.shard.directories();
         let directory = &directories.all()[0];
         if directory.is_stalled() || directories.check_mounted(directory).await.is_err() {
             return false;
         }
-        let report = self.clock.with(|clock| clock.report());
+        let report = self.shard.clock.with(|clock| clock.report());
         let bytes = serde_json::to_vec(&report).expect("a report has no map");
         let stored = directory.storage().store_clock_file(&bytes).await;
         stored
@@ -66,11 +72,13 @@ impl Shard {
             .is_ok()
     }
 
-    pub(super) fn gather_clock(&self) {
-        if self.id() == ShardId(0) {
-            let (lag_ms, skew_ms) = self.clock.with(|it| (it.lag_ms(), it.skew_ms()));
-            self.metrics.set(Gauge::ExpiryLag, lag_ms.unsigned_abs());
-            self.metrics.set(Gauge::ClockSkew, skew_ms);
+    pub(super) fn gather(self) {
+        if self.shard.id() == ShardId(0) {
+            let (lag_ms, skew_ms) = self.shard.clock.with(|it| (it.lag_ms(), it.skew_ms()));
+            self.shard
+                .metrics
+                .set(Gauge::ExpiryLag, lag_ms.unsigned_abs());
+            self.shard.metrics.set(Gauge::ClockSkew, skew_ms);
         }
     }
 }
@@ -94,7 +102,7 @@ async fn announce_steps(shard: Rc<Shard>) {
 async fn store_periodically(shard: Rc<Shard>) {
     while shard.draining().raised().is_none() {
         let changed = shard.clock.changed();
-        let interval = match shard.store_clock().await {
+        let interval = match shard.clock_watch().store().await {
             true if !shard.clock.with(|clock| clock.has_holds()) => STORE_INTERVAL,
             _ => SHORT_STORE_INTERVAL,
         };

@@ -164,7 +164,7 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> PassOut
     };
     if summary.found_corruption {
         // The log has already reported the location.
-        partition.repair_if_damaged();
+        partition.repair().start_if_needed();
         metrics.count(Counter::CompactionFailures);
         return PassOutcome::Failed;
     }

@@ -19,7 +19,7 @@ use super::Shard;
 
 /// A shard's state for its companion logs.
 #[derive(Default)]
-pub(super) struct CompanionLogs {
+pub(super) struct CompanionState {
     /// The leaderships that the services know of.
     leaderships: RefCell<BTreeMap<LogId, LeaderEpoch>>,
     /// Whether the layout version is known to allow companion logs.
@@ -27,32 +27,42 @@ pub(super) struct CompanionLogs {
     has_mirror_layout: Cell<bool>,
 }
 
-impl Shard {
+/// The shard's companion logs.
+#[derive(Clone, Copy)]
+pub struct CompanionLogs<'a> {
+    pub(super) shard: &'a Rc<Shard>,
+}
+
+impl CompanionLogs<'_> {
     /// Gives a topic its [`Companion::ShareState`] logs, unless it has them.
     ///
     /// # Errors
-    /// Those of [`Self::require_feature_level`], or `UNKNOWN_TOPIC_ID`.
+    /// Those of [`Shard::require_feature_level`], or `UNKNOWN_TOPIC_ID`.
     #[boxed]
-    pub async fn require_share_state(&self, topic: TopicId) -> Result<(), Rejection> {
+    pub async fn require_share_state(self, topic: TopicId) -> Result<(), Rejection> {
         if self
+            .shard
             .metadata
             .companions(topic)
             .contains(Companion::ShareState)
         {
             return Ok(());
         }
-        self.require_feature_level(QUEUES).await?;
+        self.shard.require_feature_level(QUEUES).await?;
         let command = Command::AddShareState { topic };
-        self.controller.propose(command).await.map(drop)
+        self.shard.controller.propose(command).await.map(drop)
     }
 
     /// Durably raises the layout version of the data directory, if `log` requires that.
-    pub(super) async fn prepare_layout(&self, log: LogId) -> Result<(), Rejection> {
+    pub(super) async fn prepare_layout(self, log: LogId) -> Result<(), Rejection> {
         self.prepare_mirror_layout().await?;
         match log.companion_kind() {
             Some(_) => {
-                self.raise_layout(&self.companions.has_layout, raise_layout_for_companions)
-                    .await
+                self.raise_layout(
+                    &self.shard.companions.has_layout,
+                    raise_layout_for_companions,
+                )
+                .await
             }
             None => Ok(()),
         }
@@ -60,23 +70,26 @@ impl Shard {
 
     /// Durably raises the layout version of the data directory, if the cluster has had a mirror.
     #[boxed]
-    pub async fn prepare_mirror_layout(&self) -> Result<(), Rejection> {
-        if self.metadata.cluster().feature_level() < MIRRORS {
+    pub async fn prepare_mirror_layout(self) -> Result<(), Rejection> {
+        if self.shard.metadata.cluster().feature_level() < MIRRORS {
             return Ok(());
         }
-        self.raise_layout(&self.companions.has_mirror_layout, raise_layout_for_mirrors)
-            .await
+        self.raise_layout(
+            &self.shard.companions.has_mirror_layout,
+            raise_layout_for_mirrors,
+        )
+        .await
     }
 
     async fn raise_layout(
-        &self,
+        self,
         is_raised: &Cell<bool>,
         raise: fn(&Path) -> Result<(), DataDirError>,
     ) -> Result<(), Rejection> {
         if is_raised.get() {
             return Ok(());
         }
-        let directory = self.config().data_dir.clone();
+        let directory = self.shard.config().data_dir.clone();
         blocking(move || raise(&directory)).await.map_err(|error| {
             millrace_log::error!(%error, "cannot raise the layout version of the data directory");
             Rejection::new(ErrorCode::KafkaStorageError, error.to_string())
@@ -86,13 +99,13 @@ impl Shard {
     }
 
     /// Notifies the services of the leaderships that `changes` have started or moved.
-    pub(super) fn announce_changed_companions(self: &Rc<Self>, changes: &[Changed]) {
-        let cluster = self.metadata.cluster().clone();
+    pub(super) fn announce_changed(self, changes: &[Changed]) {
+        let cluster = self.shard.metadata.cluster().clone();
         for change in changes {
             match change {
                 Changed::TopicCreated(id) => self.announce_topics(cluster.topic(*id)),
-                Changed::Partition { log, .. } if self.owns(*log) => {
-                    self.announce_companions(cluster.companions(log.topic).logs(*log));
+                Changed::Partition { log, .. } if self.shard.owns(*log) => {
+                    self.announce(cluster.companions(log.topic).logs(*log));
                 }
                 _ => {}
             }
@@ -100,32 +113,37 @@ impl Shard {
     }
 
     /// Notifies the services of all leaderships that they do not know of yet.
-    pub(super) fn announce_all_companions(self: &Rc<Self>) {
-        let cluster = self.metadata.cluster().clone();
+    pub(super) fn announce_all(self) {
+        let cluster = self.shard.metadata.cluster().clone();
         self.announce_topics(cluster.topics());
     }
 
-    fn announce_topics<'a>(self: &Rc<Self>, topics: impl IntoIterator<Item = &'a ClusterTopic>) {
+    fn announce_topics<'a>(self, topics: impl IntoIterator<Item = &'a ClusterTopic>) {
         for topic in topics.into_iter().filter(|it| !it.companions.is_empty()) {
-            self.announce_companions(self.own_logs(topic));
+            self.announce(self.shard.own_logs(topic));
         }
     }
 
     /// Notifies the services of each companion among `logs` whose leadership has changed.
-    pub(super) fn announce_companions(self: &Rc<Self>, logs: impl Iterator<Item = LogId>) {
+    pub(super) fn announce(self, logs: impl Iterator<Item = LogId>) {
         // An earlier image may list the leaderships of the broker's previous run.
-        if !self.membership.is_registered() {
+        if !self.shard.membership.is_registered() {
             return;
         }
         for log in logs.filter(|log| log.companion_kind().is_some()) {
-            let epoch = self.metadata.leading_epoch(log).ok();
+            let epoch = self.shard.metadata.leading_epoch(log).ok();
             let previous = match epoch {
-                Some(epoch) => self.companions.leaderships.borrow_mut().insert(log, epoch),
-                None => self.companions.leaderships.borrow_mut().remove(&log),
+                Some(epoch) => self
+                    .shard
+                    .companions
+                    .leaderships
+                    .borrow_mut()
+                    .insert(log, epoch),
+                None => self.shard.companions.leaderships.borrow_mut().remove(&log),
             };
             if previous != epoch {
-                for service in self.services.iter() {
-                    service.companion_leadership(self, log, epoch);
+                for service in self.shard.services.iter() {
+                    service.companion_leadership(self.shard, log, epoch);
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Applies `cordoned.log.dirs` (KIP-1066), and reports to the cluster when it covers all directories.
 
-use std::rc::Rc;
+use std::cell::Cell;
 use std::time::Duration;
 
 use millrace_config::config::Cordons;
@@ -16,30 +16,44 @@ pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-impl Shard {
+/// The state of the task that reports cordons. At most one such task runs.
+#[derive(Default)]
+pub(super) struct CordonState {
+    is_reporting: Cell<bool>,
+}
+
+/// The cordons of the data directories.
+#[derive(Clone, Copy)]
+pub struct DirectoryCordons<'a> {
+    pub(super) shard: &'a Shard,
+}
+
+impl DirectoryCordons<'_> {
     /// Applies the current value. Shard 0 does this for the broker.
-    pub(super) fn apply_cordons(self: &Rc<Self>) {
-        if self.id() != ShardId(0) {
+    pub(super) fn apply(self) {
+        if self.shard.id() != ShardId(0) {
             return;
         }
         let cordons: Cordons = self
+            .shard
             .metadata
             .broker_setting(CORDONED_LOG_DIRS)
-            .unwrap_or_else(|| self.config().cordoned_log_dirs.clone());
-        for state in self.directories().iter().map(|it| it.state()) {
+            .unwrap_or_else(|| self.shard.config().cordoned_log_dirs.clone());
+        for state in self.shard.directories().iter().map(|it| it.state()) {
             state.set_cordoned(state.holds_logs() && cordons.contains(state.path()));
         }
-        if self.cordon_report().is_none() || self.is_reporting_cordons.replace(true) {
+        if self.pending_report().is_none() || self.shard.cordons.is_reporting.replace(true) {
             return;
         }
-        let shard = Rc::clone(self);
-        self.spawn_background(async move {
-            while shard.cordon_report().is_some() && shard.draining().raised().is_none() {
+        let shard = self.shard.to_rc();
+        self.shard.spawn_background(async move {
+            while shard.cordons().pending_report().is_some() && shard.draining().raised().is_none()
+            {
                 // The metadata shows whether the report has succeeded.
-                let _ = shard.report_cordons().await;
+                let _ = shard.cordons().report().await;
                 sleep(RETRY_DELAY).await;
             }
-            shard.is_reporting_cordons.set(false);
+            shard.cordons.is_reporting.set(false);
         });
     }
 
@@ -48,21 +62,22 @@ impl Shard {
     /// # Errors
     /// The metadata cannot be changed.
     #[boxed]
-    pub async fn report_cordons(&self) -> Result<(), Rejection> {
-        match self.cordon_report() {
-            Some(command) => self.controller.propose(command).await.map(drop),
+    pub async fn report(self) -> Result<(), Rejection> {
+        match self.pending_report() {
+            Some(command) => self.shard.controller.propose(command).await.map(drop),
             None => Ok(()),
         }
     }
 
-    fn cordon_report(&self) -> Option<Command> {
-        let mut states = self.directories().iter().map(|it| it.state());
+    fn pending_report(self) -> Option<Command> {
+        let mut states = self.shard.directories().iter().map(|it| it.state());
         let are_all_cordoned = states.all(|it| it.is_cordoned() || !it.holds_logs());
         let reported = self
+            .shard
             .metadata
             .cluster()
-            .has_only_cordoned_directories(self.broker());
-        (are_all_cordoned != reported && self.membership.is_registered())
-            .then(|| Command::report_cordoned_directories(self.broker(), are_all_cordoned))
+            .has_only_cordoned_directories(self.shard.broker());
+        (are_all_cordoned != reported && self.shard.membership.is_registered())
+            .then(|| Command::report_cordoned_directories(self.shard.broker(), are_all_cordoned))
     }
 }

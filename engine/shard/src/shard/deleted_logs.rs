@@ -34,16 +34,9 @@ const ENTRIES_PER_LOOKUP: usize = 100;
 
 /// Deleted logs whose directories have to be removed.
 #[derive(Default)]
-pub(super) struct DeletedLogs {
+pub(super) struct DeletedLogsState {
     queues: RefCell<BTreeMap<DirectoryIndex, Rc<RemovalQueue>>>,
     unexplained: RefCell<BTreeSet<LogId>>,
-}
-
-impl DeletedLogs {
-    /// Returns the logs that have been found to be unexplained.
-    pub(super) fn unexplained(&self) -> Vec<LogId> {
-        self.unexplained.borrow().iter().copied().collect()
-    }
 }
 
 /// The deleted logs that one data directory may have.
@@ -55,53 +48,66 @@ struct RemovalQueue {
     listed: Cell<usize>,
 }
 
-impl Shard {
+/// The logs that were deleted or reassigned.
+#[derive(Clone, Copy)]
+pub struct DeletedLogs<'a> {
+    pub(super) shard: &'a Shard,
+}
+
+impl DeletedLogs<'_> {
     /// Removes the logs of deleted topics. A restored topic keeps its ID, so a broker that replays
     /// the deletion must catch up before it knows whether a log is obsolete.
-    pub(super) fn remove_unless_restored(self: &Rc<Self>, logs: Vec<LogId>) {
+    pub(super) fn remove_unless_restored(self, logs: Vec<LogId>) {
         if !self.may_restore_topics() {
             return self.remove_deleted(logs);
         }
-        if self.joined().raised().is_none() {
-            let shard = Rc::clone(self);
-            return self.spawn(async move {
+        if self.shard.joined().raised().is_none() {
+            let shard = self.shard.to_rc();
+            return self.shard.spawn(async move {
                 shard.joined().wait().await;
-                shard.remove_unless_restored(logs);
+                shard.deleted_logs().remove_unless_restored(logs);
             });
         }
         let (restored, obsolete): (Vec<_>, _) = logs
             .into_iter()
-            .partition(|log| self.metadata.has_replica(*log));
+            .partition(|log| self.shard.metadata.has_replica(*log));
         for log in restored {
-            self.partition_changed(log.parent());
+            self.shard
+                .to_rc()
+                .assignments()
+                .partition_changed(log.parent());
         }
         self.remove_deleted(obsolete);
     }
 
-    fn may_restore_topics(&self) -> bool {
-        self.metadata.cluster().feature_level() >= TIERED_STORAGE
+    fn may_restore_topics(self) -> bool {
+        self.shard.metadata.cluster().feature_level() >= TIERED_STORAGE
     }
 
     /// Removes the directories of these partitions in the background, unless they are in use.
-    pub(super) fn remove_unopened(self: &Rc<Self>, logs: &[LogId]) {
-        for directory in self.directories().online() {
-            let mut queues = self.deleted_logs.queues.borrow_mut();
+    pub(super) fn remove_unopened(self, logs: &[LogId]) {
+        for directory in self.shard.directories().online() {
+            let mut queues = self.shard.deleted_logs.queues.borrow_mut();
             let queue = Rc::clone(queues.entry(directory.index()).or_default());
             queue.waiting.borrow_mut().extend(logs);
             if !queue.has_task.replace(true) {
-                tasks::background(remove_waiting(Rc::clone(self), Rc::clone(directory), queue));
+                tasks::background(remove_waiting(
+                    self.shard.to_rc(),
+                    Rc::clone(directory),
+                    queue,
+                ));
             }
         }
     }
 
     /// Returns whether the metadata assigns a log to this broker, or records a deletion or
     /// reassignment that is newer than the log.
-    pub(super) async fn is_explained(&self, directory: &Directory, log: LogId) -> bool {
-        if self.metadata.has_replica(log) {
+    pub(super) async fn is_explained(self, directory: &Directory, log: LogId) -> bool {
+        if self.shard.metadata.has_replica(log) {
             return true;
         }
         match self.removed_at(log) {
-            Some(_) if self.metadata.has_replica(log.parent()) => false,
+            Some(_) if self.shard.metadata.has_replica(log.parent()) => false,
             Some(at) => !directory.storage().is_kept_after(log, at.0).await,
             None => false,
         }
@@ -109,7 +115,7 @@ impl Shard {
 
     /// Keeps the journal from recreating a log that was removed before it was assigned again.
     pub(super) async fn forget_if_removed(
-        &self,
+        self,
         directory: &Directory,
         log: LogId,
     ) -> Result<(), Rejection> {
@@ -126,13 +132,13 @@ impl Shard {
     /// Protects a log that is assigned again from its earlier removal, which older metadata would
     /// show as the last decision.
     pub(super) async fn keep_after_removal(
-        &self,
+        self,
         directory: &Directory,
         log: LogId,
     ) -> Result<(), Rejection> {
         let Some(at) = self
             .removed_at(log)
-            .filter(|_| self.metadata.has_replica(log))
+            .filter(|_| self.shard.metadata.has_replica(log))
         else {
             return Ok(());
         };
@@ -144,33 +150,36 @@ impl Shard {
     }
 
     /// Protects a log that has stayed open, because one update has both removed and assigned it.
-    pub(super) fn keep_open_log(self: &Rc<Self>, partition: Rc<Partition>) {
+    pub(super) fn keep_open_log(self, partition: Rc<Partition>) {
         let log = partition.id();
         let Some(at) = self
             .removed_at(log)
-            .filter(|_| self.metadata.has_replica(log))
+            .filter(|_| self.shard.metadata.has_replica(log))
         else {
             return;
         };
-        let shard = Rc::clone(self);
+        let shard = self.shard.to_rc();
         tasks::background(async move {
             let directory = partition.directory();
             if !directory.storage().is_kept_after(log, at.0).await
-                && let Err(rejection) = shard.keep_after_removal(&directory, log).await
+                && let Err(rejection) = shard
+                    .deleted_logs()
+                    .keep_after_removal(&directory, log)
+                    .await
             {
                 millrace_log::warn!("{rejection}");
             }
         });
     }
 
-    pub(super) fn removed_at(&self, log: LogId) -> Option<Index> {
-        let cluster = self.metadata.cluster();
-        cluster.removed_at(log.parent(), self.broker())
+    pub(super) fn removed_at(self, log: LogId) -> Option<Index> {
+        let cluster = self.shard.metadata.cluster();
+        cluster.removed_at(log.parent(), self.shard.broker())
     }
 
     /// Removes this shard's logs in a directory that were deleted or reassigned, and reports the
     /// unexplained ones. The broker must have joined its cluster.
-    pub(super) async fn remove_leftovers(&self, directory: &Directory) {
+    pub(super) async fn remove_leftovers(self, directory: &Directory) {
         let on_disk = directory
             .storage()
             .directories()
@@ -179,24 +188,34 @@ impl Shard {
                 millrace_log::warn!(%error, "cannot list the directories of deleted topics");
                 Vec::new()
             });
-        for log in on_disk.into_iter().filter(|log| self.owns(*log)) {
-            remove_if_obsolete(self, directory, log).await;
+        for log in on_disk.into_iter().filter(|log| self.shard.owns(*log)) {
+            remove_if_obsolete(self.shard, directory, log).await;
         }
     }
 
     /// Closes the partitions of deleted topics and removes their files.
-    fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
+    fn remove_deleted(self, mut logs: Vec<LogId>) {
         logs.iter()
-            .for_each(|log| self.directories().record_unassigned(*log));
+            .for_each(|log| self.shard.directories().record_unassigned(*log));
         let removed = logs.iter().copied();
-        for partition in self.partitions.remove(removed, ErrorCode::UnknownTopicId) {
+        for partition in self
+            .shard
+            .partitions
+            .remove(removed, ErrorCode::UnknownTopicId)
+        {
             let activity = Work::RemoveLog.on(partition.id());
-            let removing = remove(Rc::clone(self), partition);
+            let removing = remove(self.shard.to_rc(), partition);
             tasks::background(named(activity, removing));
         }
         // A log that is in use or being opened is removed later by that task.
-        logs.retain(|log| !self.partitions.is_in_use(*log));
+        logs.retain(|log| !self.shard.partitions.is_in_use(*log));
         self.remove_unopened(&logs);
+    }
+
+    /// Returns the logs that are kept although the metadata does not explain them.
+    pub fn unexplained(self) -> Vec<LogId> {
+        let logs = self.shard.deleted_logs.unexplained.borrow();
+        logs.iter().copied().collect()
     }
 }
 
@@ -233,7 +252,7 @@ async fn remove_if_obsolete(shard: &Shard, directory: &Directory, log: LogId) {
     }
     let unexplained = &shard.deleted_logs.unexplained;
     shard.partitions.block_opening(log);
-    if shard.is_explained(directory, log).await {
+    if shard.deleted_logs().is_explained(directory, log).await {
         remove_files_in(shard, directory, log).await;
         unexplained.borrow_mut().remove(&log);
     } else if directory.storage().may_have_log(log).await && unexplained.borrow_mut().insert(log) {

@@ -67,7 +67,7 @@ impl Shard {
         self.apply_producer_expiration();
         let hold = self.config().clock_step_hold.0;
         self.clock.with(|clock| clock.set_hold(hold));
-        self.apply_cordons();
+        self.cordons().apply();
         for service in self.services.iter() {
             service.config_reloaded(self);
         }

@@ -120,7 +120,7 @@ pub(super) async fn store(shard: &Shard, directory: &Directory) {
     directory.is_storing.set(true);
     let update = |partition: Rc<Partition>| {
         // The entry is the only evidence that such a log has lost its end.
-        let may_be_short = partition.is_faulty() || partition.awaits_comparison();
+        let may_be_short = partition.is_faulty() || partition.candidate().awaits_comparison();
         if partition.directory().index() == directory.index() && !may_be_short {
             let stored = directory
                 .high_watermark_entry(partition.id())
@@ -134,7 +134,9 @@ pub(super) async fn store(shard: &Shard, directory: &Directory) {
     if let Some(entries) = directory.high_watermarks.borrow_mut().as_mut() {
         let len = entries.len();
         // If an unexplained log is assigned again, its entry shows which records were committed.
-        let is_removed = |log| !shard.metadata.has_replica(log) && shard.removed_at(log).is_some();
+        let is_removed = |log| {
+            !shard.metadata.has_replica(log) && shard.deleted_logs().removed_at(log).is_some()
+        };
         entries.retain(|log, entry| entry.offset > Offset::ZERO && !is_removed(*log));
         changed.set(changed.get() || entries.len() < len);
     }

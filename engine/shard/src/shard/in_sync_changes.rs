@@ -10,58 +10,45 @@ use super::Shard;
 use crate::metrics::Counter;
 use crate::partition::partition_name;
 
-impl Shard {
-    /// Reports the effect of `changes` on the in-sync sets of this shard's partitions.
-    pub(super) fn report_in_sync_changes(
-        &self,
-        before: &Cluster,
-        after: &Cluster,
-        changes: &[Changed],
-    ) {
-        let logs = changes.iter().filter_map(|change| match change {
-            Changed::Partition { log, .. } if self.owns(*log) => Some(*log),
-            _ => None,
-        });
-        for log in logs.collect::<BTreeSet<_>>() {
-            if let (Some(old), Some(new)) = (before.partition(log), after.partition(log))
-                && reporter(after, new) == Some(self.broker())
-            {
-                self.report_in_sync_change(after, log, old, new);
-            }
+/// Reports the effect of `changes` on the in-sync sets of this shard's partitions.
+pub(super) fn report(shard: &Shard, before: &Cluster, after: &Cluster, changes: &[Changed]) {
+    let logs = changes.iter().filter_map(|change| match change {
+        Changed::Partition { log, .. } if shard.owns(*log) => Some(*log),
+        _ => None,
+    });
+    for log in logs.collect::<BTreeSet<_>>() {
+        if let (Some(old), Some(new)) = (before.partition(log), after.partition(log))
+            && reporter(after, new) == Some(shard.broker())
+        {
+            report_change(shard, after, log, old, new);
         }
     }
+}
 
-    fn report_in_sync_change(
-        &self,
-        cluster: &Cluster,
-        log: LogId,
-        old: &Partition,
-        new: &Partition,
-    ) {
-        let (left, joined) = (isr_difference(old, new), isr_difference(new, old));
-        let Some(topic) = cluster.topic(log.topic) else {
-            return;
-        };
-        let partition = &*partition_name(&topic.name, log);
-        let in_sync: Vec<u32> = new.in_sync.iter().map(|id| id.0).collect();
-        if !left.is_empty() {
-            self.metrics.count(Counter::IsrShrinks);
-            let reason: Vec<_> = left
-                .iter()
-                .map(|id| removal_reason(cluster, new, *id))
-                .collect();
-            let reason = reason.join(", ");
-            millrace_log::warn!(
-                partition,
-                ?in_sync,
-                why = reason,
-                "the in-sync set has shrunk"
-            );
-        }
-        if !joined.is_empty() {
-            self.metrics.count(Counter::IsrExpands);
-            millrace_log::info!(partition, ?in_sync, "the in-sync set has grown");
-        }
+fn report_change(shard: &Shard, cluster: &Cluster, log: LogId, old: &Partition, new: &Partition) {
+    let (left, joined) = (isr_difference(old, new), isr_difference(new, old));
+    let Some(topic) = cluster.topic(log.topic) else {
+        return;
+    };
+    let partition = &*partition_name(&topic.name, log);
+    let in_sync: Vec<u32> = new.in_sync.iter().map(|id| id.0).collect();
+    if !left.is_empty() {
+        shard.metrics.count(Counter::IsrShrinks);
+        let reason: Vec<_> = left
+            .iter()
+            .map(|id| removal_reason(cluster, new, *id))
+            .collect();
+        let reason = reason.join(", ");
+        millrace_log::warn!(
+            partition,
+            ?in_sync,
+            why = reason,
+            "the in-sync set has shrunk"
+        );
+    }
+    if !joined.is_empty() {
+        shard.metrics.count(Counter::IsrExpands);
+        millrace_log::info!(partition, ?in_sync, "the in-sync set has grown");
     }
 }
 

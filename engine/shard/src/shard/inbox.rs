@@ -35,7 +35,7 @@ pub(super) async fn serve(shard: Rc<Shard>, inbox: flume::Receiver<Message>) {
             Message::Drain(reply) => {
                 let task = Rc::clone(&shard);
                 shard.spawn(async move {
-                    task.drain().await;
+                    task.lifecycle().drain().await;
                     task.send_outboxes();
                     reply.send(());
                 });

@@ -200,7 +200,7 @@ pub async fn open(
 
 /// Waits until a journal is first needed and creates it, retrying until that succeeds.
 pub(super) async fn create(shard: Rc<Shard>, directory: Rc<Directory>) {
-    let journaling = shard.journaling(&directory);
+    let journaling = shard.journals().journaling(&directory);
     loop {
         let requested = journaling.file_requested();
         if !journaling.is_requested() {
@@ -253,7 +253,7 @@ async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> 
 /// Destages the journal to the logs in turn, faster when it is nearly full. Never returns, and sets
 /// no timer while the journal is empty.
 pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
-    let journaling = shard.journaling(&directory);
+    let journaling = shard.journals().journaling(&directory);
     let mut last_count = None;
     loop {
         let queued = journaling.destage_queued();
@@ -265,8 +265,8 @@ pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
         }
         let started_at = millrace_runtime::now();
         last_count.take_if(|(at, _): &mut (Instant, f64)| started_at - *at >= RECOUNT_INTERVAL);
-        let (_, filled) =
-            *last_count.get_or_insert_with(|| (started_at, shard.fill_level(&directory)));
+        let (_, filled) = *last_count
+            .get_or_insert_with(|| (started_at, shard.journals().fill_level(&directory)));
         journaling.set_full(filled >= 1.0);
         let pause = journaling.pause(filled);
         let group = MIN_PAUSE.as_secs_f64() / pause.as_secs_f64().max(1e-9);
@@ -281,13 +281,14 @@ async fn destage_next(journaling: &Journaling, count: usize, filled: f64) {
     let has_slack = journaling.can_postpone_destaging(filled);
     let next = std::iter::from_fn(|| journaling.next_to_destage()).take(count);
     // A busy log makes large writes of its own, and another one would only add a block.
-    let (busy, next): (Vec<_>, Vec<_>) = next.partition(|it| has_slack && it.is_destaged());
+    let (busy, next): (Vec<_>, Vec<_>) =
+        next.partition(|it| has_slack && it.journal().is_destaged());
     busy.iter()
-        .for_each(|partition| partition.queue_if_journaled());
+        .for_each(|partition| partition.journal().queue_if_journaled());
     let destage = async |partition: &Rc<Partition>| match filled < FULL_SPEED_FILL {
-        true => partition.destage_in_turn().await,
+        true => partition.journal().destage_in_turn().await,
         // A full journal would cost the producers more.
-        false => partition.destage().await,
+        false => partition.journal().destage().await,
     };
     JoinAll::new(next.iter().map(destage)).await;
 }
@@ -301,7 +302,7 @@ pub(super) async fn destage_remaining_logs(shard: Rc<Shard>, directory: Rc<Direc
     while !remaining.is_empty() && directory.is_online() {
         let mut to_retry = Vec::new();
         for log in remaining {
-            if !shard.destage_log(&directory, log).await {
+            if !shard.journals().destage_log(&directory, log).await {
                 to_retry.push(log);
             }
         }
@@ -312,29 +313,36 @@ pub(super) async fn destage_remaining_logs(shard: Rc<Shard>, directory: Rc<Direc
     }
 }
 
-impl Shard {
+/// The shard's journals, one in each directory.
+#[derive(Clone, Copy)]
+pub(super) struct ShardJournals<'a> {
+    pub(super) shard: &'a Rc<Shard>,
+}
+
+impl ShardJournals<'_> {
     /// Returns a directory's journaling. Also creates the replica context, so that the replicas'
     /// clock starts with the shard instead of its first partition.
-    fn journaling(self: &Rc<Self>, directory: &Directory) -> Rc<Journaling> {
-        self.replicas();
+    fn journaling(self, directory: &Directory) -> Rc<Journaling> {
+        self.shard.replicas();
         Rc::clone(&directory.journaling)
     }
 
     /// Destages a log's journal entries. Returns `false` if this should be retried.
-    async fn destage_log(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
-        if !self.metadata.has_replica(log) {
-            if !self.is_explained(directory, log).await
+    async fn destage_log(self, directory: &Directory, log: LogId) -> bool {
+        if !self.shard.metadata.has_replica(log) {
+            if !self.shard.deleted_logs().is_explained(directory, log).await
                 && directory.storage().may_have_log(log).await
             {
                 return self.destage_unexplained(directory, log).await;
             }
-            if !self.partitions.is_in_use(log) && !self.metadata.has_replica(log) {
+            if !self.shard.partitions.is_in_use(log) && !self.shard.metadata.has_replica(log) {
                 // Remove any remaining files. This also drops the log's journal entries.
-                remove_files_in(self, directory, log).await;
+                remove_files_in(self.shard, directory, log).await;
             }
             return true;
         }
         if self
+            .shard
             .directories()
             .of(log)
             .is_some_and(|it| it.index() != directory.index())
@@ -342,9 +350,9 @@ impl Shard {
             directory.storage().forget_moved_log(log);
             return true;
         }
-        match self.replica(log).await {
+        match self.shard.replica(log).await {
             Ok(partition) => {
-                partition.destage().await;
+                partition.journal().destage().await;
                 true
             }
             // The error is already logged.
@@ -353,15 +361,11 @@ impl Shard {
     }
 
     /// Completes the files of a log that is kept without being served.
-    pub(super) async fn destage_unexplained(
-        self: &Rc<Self>,
-        directory: &Directory,
-        log: LogId,
-    ) -> bool {
-        if self.partitions.is_in_use(log) {
+    pub(super) async fn destage_unexplained(self, directory: &Directory, log: LogId) -> bool {
+        if self.shard.partitions.is_in_use(log) {
             return false;
         }
-        self.partitions.block_opening(log);
+        self.shard.partitions.block_opening(log);
         let opening =
             directory
                 .storage()
@@ -370,13 +374,14 @@ impl Shard {
             Ok((opened, _)) => opened.has_damage() || opened.confirm_last_write().await.is_ok(),
             Err(_) => false,
         };
-        self.partitions.finish_removal(log);
+        self.shard.partitions.finish_removal(log);
         is_done
     }
 
     /// Returns the number of equal shares into which the memory for pending batches is divided.
-    fn journal_shares(&self) -> usize {
+    fn shares(self) -> usize {
         let in_use = self
+            .shard
             .directories()
             .online()
             .filter(|it| it.journaling.journaled_logs() > 0);
@@ -384,11 +389,11 @@ impl Shard {
     }
 
     /// Returns the journal's fill level as a fraction of its limit.
-    fn fill_level(&self, directory: &Directory) -> f64 {
+    fn fill_level(self, directory: &Directory) -> f64 {
         let Some(stats) = directory.storage().journal_stats() else {
             return 0.0;
         };
-        let max = (max_pending_bytes(self.budget().limit()) / self.journal_shares()).max(1);
+        let max = (max_pending_bytes(self.shard.budget().limit()) / self.shares()).max(1);
         let memory_fill = stats.held_bytes as f64 / max as f64;
         let file_fill = 1.0 - f64::from(stats.free_blocks) / f64::from(stats.blocks.max(1));
         memory_fill.max(file_fill / (1.0 - MIN_FREE_FRACTION))
@@ -396,18 +401,18 @@ impl Shard {
 
     /// Destages the whole journal during an orderly shutdown, so that the next start finds it
     /// empty.
-    pub(super) async fn drain_journal(self: &Rc<Self>, directory: &Directory) {
+    pub(super) async fn drain(self, directory: &Directory) {
         if !directory.is_online() {
             return directory.storage().leave_journal();
         }
         let started_at = millrace_runtime::now();
         for log in directory.storage().journal_logs() {
-            if millrace_runtime::elapsed(started_at) > self.config().shutdown_timeout.0 {
+            if millrace_runtime::elapsed(started_at) > self.shard.config().shutdown_timeout.0 {
                 // Just after a crash, many logs may still be unopened. The next start reads what is
                 // left.
                 break;
             }
-            if let Ok(partition) = self.replica(log).await {
+            if let Ok(partition) = self.shard.replica(log).await {
                 // A failure latches the log and is logged there.
                 let _ = partition.log().confirm_last_write().await;
             }

@@ -141,6 +141,7 @@ async fn query_leader_epoch(
     let to = log.shard(shards);
     let pending = async {
         shard
+            .relays()
             .send_transaction_request(broker, to, request)
             .await
             .ok()

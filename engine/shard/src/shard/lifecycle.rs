@@ -17,8 +17,8 @@ use millrace_storage::{Storage, StorageLimits};
 use super::access::{Access, SharedRules};
 use super::budgets::ShardBudgets;
 use super::certificates::LoadedCertificates;
-use super::companions::CompanionLogs;
-use super::deleted_logs::DeletedLogs;
+use super::companions::CompanionState;
+use super::deleted_logs::DeletedLogsState;
 use super::directories::DirectoriesState;
 use super::dynamic::{self, LiveConfig};
 use super::endpoints::ClientEndpoints;
@@ -156,7 +156,7 @@ impl Shard {
             ),
             directories,
             partitions: Partitions::default(),
-            companions: CompanionLogs::default(),
+            companions: CompanionState::default(),
             recovery_limiter,
             replicas: OnceCell::new(),
             throttle: parts.throttle,
@@ -184,9 +184,9 @@ impl Shard {
             shutdown: ShutdownState::default(),
             maintenance: MaintenanceSchedule::default(),
             closed_sizes: super::load::ClosedSizes::default(),
-            is_reporting_cordons: false.into(),
-            deleted_logs: DeletedLogs::default(),
-            is_releasing_spares: false.into(),
+            cordons: super::cordon::CordonState::default(),
+            deleted_logs: DeletedLogsState::default(),
+            spare_files: super::spare_files::SpareFiles::default(),
             task_watch: parts.task_watch,
             pause_timer: super::pause_timer::PauseTimer::default(),
             clock: Rc::new(ShardClock::new(parts.clock)),
@@ -201,7 +201,7 @@ impl Shard {
         shard.apply_access_changes();
         shard.reload_quotas();
         shard.apply_producer_expiration();
-        shard.record_joined();
+        shard.assignments().record_joined();
         let serving = inbox::serve(Rc::clone(&shard), messages);
         shard.spawn(named(Work::Inbox, serving));
         shard.spawn(named(Work::Inbox, Exchange::serve(Rc::clone(&shard))));
@@ -213,49 +213,6 @@ impl Shard {
     /// metrics.
     pub fn set_native_endpoint(&self, endpoint: ShardEndpoint) {
         self.endpoints.set_quic(endpoint);
-    }
-
-    /// Starts the maintenance tasks.
-    pub fn start_maintenance(self: &Rc<Self>) {
-        self.watch_clock();
-        self.announce_all_companions();
-        self.storage_services.tiering.start(self);
-        let open = maintenance::maintain_open_logs(Rc::clone(self));
-        tasks::background(named(Work::Retention, open));
-        for directory in self.directories().online() {
-            let unopened =
-                maintenance::maintain_unopened_logs(Rc::clone(self), Rc::clone(directory));
-            tasks::background(named(Work::Retention, unopened));
-        }
-        if self.config().log_cleaner {
-            compaction::start(self);
-        }
-        tasks::background(maintenance::sweep_stalled(Rc::clone(self)));
-        for directory in self.directories().online() {
-            tasks::background(journal::create(Rc::clone(self), Rc::clone(directory)));
-            tasks::background(journal::destage_remaining_logs(
-                Rc::clone(self),
-                Rc::clone(directory),
-            ));
-            // Runs in the foreground, because producers wait for it once the journal is full.
-            let destaging = journal::destage(Rc::clone(self), Rc::clone(directory));
-            self.spawn(named(Work::WriteJournal, destaging));
-        }
-        self.storage_services.recovery.start(self);
-        self.apply_cordons();
-        self.storage_services.directories.start(self);
-        if self.task_watch.pauses().has_watchdog {
-            tasks::foreground(super::pause_timer::run(Rc::clone(self)));
-        }
-        let minutes = maintenance::snapshot_every_minute(Rc::clone(self));
-        tasks::background(named(Work::Latencies, minutes));
-        let history = maintenance::record_history(Rc::clone(self));
-        tasks::background(named(Work::Latencies, history));
-    }
-
-    /// Resolves when all shards have drained and this one must stop.
-    pub async fn stop_requested(&self) {
-        self.shutdown.stopping().await;
     }
 
     /// Publishes a metadata change: first on this shard, then on all others concurrently.
@@ -287,20 +244,71 @@ impl Shard {
             });
         }
     }
+}
+
+/// The start of the shard's tasks, and its shutdown.
+#[derive(Clone, Copy)]
+pub struct Lifecycle<'a> {
+    pub(super) shard: &'a Rc<Shard>,
+}
+
+impl Lifecycle<'_> {
+    /// Starts the maintenance tasks.
+    pub fn start_maintenance(self) {
+        self.shard.clock_watch().start();
+        self.shard.companions().announce_all();
+        self.shard.storage_services.tiering.start(self.shard);
+        let open = maintenance::maintain_open_logs(Rc::clone(self.shard));
+        tasks::background(named(Work::Retention, open));
+        for directory in self.shard.directories().online() {
+            let unopened =
+                maintenance::maintain_unopened_logs(Rc::clone(self.shard), Rc::clone(directory));
+            tasks::background(named(Work::Retention, unopened));
+        }
+        if self.shard.config().log_cleaner {
+            compaction::start(self.shard);
+        }
+        tasks::background(maintenance::sweep_stalled(Rc::clone(self.shard)));
+        for directory in self.shard.directories().online() {
+            tasks::background(journal::create(Rc::clone(self.shard), Rc::clone(directory)));
+            tasks::background(journal::destage_remaining_logs(
+                Rc::clone(self.shard),
+                Rc::clone(directory),
+            ));
+            // Runs in the foreground, because producers wait for it once the journal is full.
+            let destaging = journal::destage(Rc::clone(self.shard), Rc::clone(directory));
+            self.shard.spawn(named(Work::WriteJournal, destaging));
+        }
+        self.shard.storage_services.recovery.start(self.shard);
+        self.shard.cordons().apply();
+        self.shard.storage_services.directories.start(self.shard);
+        if self.shard.task_watch.pauses().has_watchdog {
+            tasks::foreground(super::pause_timer::run(Rc::clone(self.shard)));
+        }
+        let minutes = maintenance::snapshot_every_minute(Rc::clone(self.shard));
+        tasks::background(named(Work::Latencies, minutes));
+        let history = maintenance::record_history(Rc::clone(self.shard));
+        tasks::background(named(Work::Latencies, history));
+    }
+
+    /// Resolves when all shards have drained and this one must stop.
+    pub async fn stop_requested(self) {
+        self.shard.shutdown.stopping().await;
+    }
 
     /// Stops accepting new work, and waits until all streams have finished what they received or
     /// `shutdown.timeout.ms` expires.
-    pub(super) async fn drain(&self) {
-        let timeout = self.config().shutdown_timeout.0;
-        self.shutdown.drain(timeout).await;
+    pub(super) async fn drain(self) {
+        let timeout = self.shard.config().shutdown_timeout.0;
+        self.shard.shutdown.drain(timeout).await;
     }
 
     /// Flushes all logs. Returns the number of logs that still have unwritten data, such as records
     /// acknowledged from memory before the disk filled up.
     #[boxed]
-    pub async fn flush(self: &Rc<Self>) -> usize {
+    pub async fn flush(self) -> usize {
         let mut unwritten = 0;
-        for partition in self.partitions.all_open() {
+        for partition in self.shard.partitions.all_open() {
             let log = partition.log();
             log.stop_compaction().await;
             if let Err(error) = log.confirm_last_write().await {
@@ -308,22 +316,22 @@ impl Shard {
                 unwritten += usize::from(log.durable_end() < log.accepted_end());
             }
         }
-        for directory in self.directories().all() {
-            self.drain_journal(directory).await;
+        for directory in self.shard.directories().all() {
+            self.shard.journals().drain(directory).await;
         }
         let checkpoint = async |partition: Rc<Partition>| {
             if let Err(error) = partition.log().checkpoint().await {
                 millrace_log::tracing::debug!(target: LOGGER, partition = partition.name(), %error, "cannot write a checkpoint");
             }
         };
-        let open = self.partitions.all_open().into_iter();
+        let open = self.shard.partitions.all_open().into_iter();
         let open = open.filter(|it| !it.directory().is_stalled());
         crate::join::all(open.map(&checkpoint), CONCURRENT_CHECKPOINTS).await;
-        for directory in self.directories().online() {
-            super::high_watermarks::store(self, directory).await;
+        for directory in self.shard.directories().online() {
+            super::high_watermarks::store(self.shard, directory).await;
         }
-        if self.id() == ShardId(0) {
-            self.store_clock().await;
+        if self.shard.id() == ShardId(0) {
+            self.shard.clock_watch().store().await;
         }
         unwritten
     }

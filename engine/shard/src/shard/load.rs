@@ -30,58 +30,15 @@ struct ShardLoad {
     recycled_bytes: Vec<u64>,
 }
 
-impl Shard {
-    /// Measures the whole broker.
-    ///
-    /// # Errors
-    /// A shard has stopped, or the size of a log cannot be read.
-    #[boxed]
-    pub async fn load_report(self: Rc<Self>) -> Result<LoadReport, Rejection> {
-        let cluster = self.metadata.cluster().clone();
-        let (mut logs_by_shard, mut pace) = (
-            vec![Vec::new(); usize::from(self.shards().get())],
-            self.pace(),
-        );
-        for (log, partition) in cluster.topics().flat_map(|it| it.logs()) {
-            if partition.replicas.contains(&self.broker()) {
-                logs_by_shard[usize::from(self.owner(log).0)].push(log);
-            }
-            pace.step().await;
-        }
-        let shards = self
-            .all_shards()
-            .zip(logs_by_shard)
-            .map(|(id, logs)| self.on(id, move |owner| measure(owner, logs)));
-        let loads = join::all(shards, usize::from(self.shards().get()))
-            .await
-            .into_iter();
-        let loads = loads.map(Result::flatten).collect::<Result<Vec<_>, _>>()?;
-        // The space is read last, so that it includes all the bytes that the replicas report.
-        let mut directories = self.directory_loads();
-        for directory in &mut directories {
-            let spare = loads
-                .iter()
-                .map(|it| it.recycled_bytes[usize::from(directory.index)])
-                .sum();
-            directory.used = directory.used.saturating_sub(spare);
-        }
-        if directories.is_empty()
-            && !self
-                .directories()
-                .iter()
-                .any(|it| it.state().accepts_replicas())
-        {
-            // Without an entry, the space would count as unlimited.
-            directories.push(DirectoryLoad::CLOSED);
-        }
-        Ok(LoadReport::new(
-            directories,
-            loads.into_iter().flat_map(|it| it.replicas).collect(),
-        ))
-    }
+/// The sizes of the shard's logs and directories.
+#[derive(Clone, Copy)]
+pub struct DiskUsage<'a> {
+    pub(super) shard: &'a Shard,
+}
 
-    pub fn directory_loads(&self) -> Vec<DirectoryLoad> {
-        let states = self.directories().iter().map(|it| it.state());
+impl DiskUsage<'_> {
+    pub fn directory_loads(self) -> Vec<DirectoryLoad> {
+        let states = self.shard.directories().iter().map(|it| it.state());
         let loads = states
             .filter(|it| it.accepts_replicas())
             .filter_map(|state| {
@@ -97,12 +54,13 @@ impl Shard {
 
     /// Returns a partition's size on disk, including its companion logs, without opening it.
     #[boxed]
-    pub async fn disk_bytes(&self, id: LogId) -> Result<u64, DiskError> {
+    pub async fn disk_bytes(self, id: LogId) -> Result<u64, DiskError> {
         let mut bytes = 0;
-        for log in self.metadata.companions(id.topic).logs(id) {
-            bytes += match self.partitions.open(log) {
+        for log in self.shard.metadata.companions(id.topic).logs(id) {
+            bytes += match self.shard.partitions.open(log) {
                 Some(partition) => partition.log().stats().disk_bytes,
                 None => match self
+                    .shard
                     .directories()
                     .of(log)
                     .filter(|it| it.is_online() && !it.is_stalled())
@@ -117,9 +75,12 @@ impl Shard {
 
     /// Returns a partition's size in the store as far as this replica knows, without opening it.
     #[boxed]
-    pub async fn remote_bytes(&self, id: LogId) -> u64 {
-        let is_tiered = || self.metadata.settings(id).is_ok_and(|it| it.tiers());
-        match (self.partitions.open(id), self.directories().of(id)) {
+    pub async fn remote_bytes(self, id: LogId) -> u64 {
+        let is_tiered = || self.shard.metadata.settings(id).is_ok_and(|it| it.tiers());
+        match (
+            self.shard.partitions.open(id),
+            self.shard.directories().of(id),
+        ) {
             (Some(partition), _) if is_tiered() => partition.log().tier().bytes,
             (None, Some(directory)) if is_tiered() && !directory.is_stalled() => directory
                 .storage()
@@ -131,11 +92,60 @@ impl Shard {
     }
 
     /// Like [`Self::disk_bytes`], but counts only the logs that are open.
-    pub fn open_disk_bytes(&self, id: LogId) -> u64 {
-        let logs = self.metadata.companions(id.topic).logs(id);
-        let open = logs.filter_map(|log| self.partitions.open(log));
+    pub fn open_disk_bytes(self, id: LogId) -> u64 {
+        let logs = self.shard.metadata.companions(id.topic).logs(id);
+        let open = logs.filter_map(|log| self.shard.partitions.open(log));
         open.map(|it| it.log().stats().disk_bytes).sum()
     }
+}
+
+/// Measures the whole broker.
+///
+/// # Errors
+/// A shard has stopped, or the size of a log cannot be read.
+#[boxed]
+pub async fn load_report(shard: Rc<Shard>) -> Result<LoadReport, Rejection> {
+    let cluster = shard.metadata.cluster().clone();
+    let (mut logs_by_shard, mut pace) = (
+        vec![Vec::new(); usize::from(shard.shards().get())],
+        shard.pace(),
+    );
+    for (log, partition) in cluster.topics().flat_map(|it| it.logs()) {
+        if partition.replicas.contains(&shard.broker()) {
+            logs_by_shard[usize::from(shard.owner(log).0)].push(log);
+        }
+        pace.step().await;
+    }
+    let shards = shard
+        .all_shards()
+        .zip(logs_by_shard)
+        .map(|(id, logs)| shard.on(id, move |owner| measure(owner, logs)));
+    let loads = join::all(shards, usize::from(shard.shards().get()))
+        .await
+        .into_iter();
+    let loads = loads.map(Result::flatten).collect::<Result<Vec<_>, _>>()?;
+    // The space is read last, so that it includes all the bytes that the replicas report.
+    let mut directories = shard.disk_usage().directory_loads();
+    for directory in &mut directories {
+        let spare = loads
+            .iter()
+            .map(|it| it.recycled_bytes[usize::from(directory.index)])
+            .sum();
+        directory.used = directory.used.saturating_sub(spare);
+    }
+    if directories.is_empty()
+        && !shard
+            .directories()
+            .iter()
+            .any(|it| it.state().accepts_replicas())
+    {
+        // Without an entry, the space would count as unlimited.
+        directories.push(DirectoryLoad::CLOSED);
+    }
+    Ok(LoadReport::new(
+        directories,
+        loads.into_iter().flat_map(|it| it.replicas).collect(),
+    ))
 }
 
 async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Rejection> {
@@ -158,7 +168,14 @@ async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Reject
             _ if is_closed && directory.is_online() && directory.is_stalled() => {
                 return Err(unreadable("its disk is stalled"));
             }
-            _ => (shard.disk_bytes(log).await.map_err(unreadable)?, now),
+            _ => (
+                shard
+                    .disk_usage()
+                    .disk_bytes(log)
+                    .await
+                    .map_err(unreadable)?,
+                now,
+            ),
         };
         let mut replica = ReplicaLoad {
             log,

@@ -99,7 +99,7 @@ pub(super) async fn maintain_open_logs(shard: Rc<Shard>) {
         if is_round {
             next_round = now + interval;
         }
-        let is_round = is_round || requested.is_some() || shard.take_disk_full();
+        let is_round = is_round || requested.is_some() || take_disk_full(&shard);
         let logs = if is_round {
             shard.partitions.all_open()
         } else {
@@ -196,10 +196,11 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
         maintain(shard, partition).await;
     } else if deadline.is_some_and(|deadline| deadline <= clock::timestamp()) {
         partition
+            .writer()
             .settle_during(log.maintain_due(clock::timestamp()))
             .await;
         partition.settle();
-        partition.write();
+        partition.writer().write();
     }
     let is_full = log.is_out_of_space();
     let recycled_bytes = || partition.directory().storage().stats().recycled_bytes;
@@ -213,14 +214,14 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
     if is_full && space().is_none_or(|it| it.usable >= RESUME_FREE_BYTES) {
         log.on_space_available();
         partition.settle();
-        partition.write();
+        partition.writer().write();
     }
     if was_full || is_full {
         // Requeue it for destaging: it has left the journal's queue, and accepts no writes while
         // the journal holds too much of its data.
-        partition.queue_if_journaled();
+        partition.journal().queue_if_journaled();
     }
-    partition.repair_if_damaged();
+    partition.repair().start_if_needed();
     tiering.start_verification(shard, partition);
     shard.maintenance.compactions.schedule_if_due(partition);
     let now = clock::timestamp();
@@ -242,8 +243,13 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
     let (log, now) = (partition.log(), clock::timestamp());
     let tiering = &shard.storage_services.tiering;
     let maintained = match log.settings().tiers() && tiering.evicts_early(shard, partition.id()) {
-        true => partition.settle_during(log.evict_uploaded(now)).await,
-        false => partition.settle_during(log.maintain(now)).await,
+        true => {
+            partition
+                .writer()
+                .settle_during(log.evict_uploaded(now))
+                .await
+        }
+        false => partition.writer().settle_during(log.maintain(now)).await,
     };
     partition.tier().check_remote_retention();
     if maintained.records > 0 {
@@ -268,7 +274,7 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
         )
         .await;
     partition.settle();
-    partition.write();
+    partition.writer().write();
 }
 
 /// Removes the leftovers of deleted topics from a directory, then periodically applies retention to
@@ -277,7 +283,7 @@ pub(super) async fn maintain_unopened_logs(shard: Rc<Shard>, directory: Rc<Direc
     // Before joining, the image may lack existing topics, whose logs would be mistaken for
     // leftovers.
     shard.joined().wait().await;
-    shard.remove_leftovers(&directory).await;
+    shard.deleted_logs().remove_leftovers(&directory).await;
     let mut closed_logs: HashMap<LogId, ClosedLogSchedule> = HashMap::default();
     let pause = UNOPENED_PAUSE * shard.directories().all().len() as u32;
     let is_in_directory = |id| {
@@ -413,12 +419,10 @@ pub async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
     due.map_or(latest_check, |due| due.min(latest_check))
 }
 
-impl Shard {
-    /// Returns whether a log has hit a full disk since the last call.
-    fn take_disk_full(&self) -> bool {
-        let context = self.replicas.get();
-        context.is_some_and(|context| context.problems.take_disk_full())
-    }
+/// Returns whether a log has hit a full disk since the last call.
+fn take_disk_full(shard: &Shard) -> bool {
+    let context = shard.replicas.get();
+    context.is_some_and(|context| context.problems.take_disk_full())
 }
 
 /// Disconnects slow clients when other tasks need their memory. Never returns.
@@ -456,6 +460,6 @@ pub(super) async fn record_history(shard: Rc<Shard>) {
         for service in shard.services.iter() {
             service.step_ended(&shard, end_ms);
         }
-        shard.forget_deleted_topics().await;
+        shard.statistics().forget_deleted_topics().await;
     }
 }

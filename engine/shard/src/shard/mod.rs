@@ -20,6 +20,7 @@ pub mod dynamic;
 pub mod endpoints;
 pub mod exchange;
 mod features;
+mod handles;
 mod high_watermarks;
 mod in_sync_changes;
 mod inbox;
@@ -53,7 +54,7 @@ mod snapshot;
 mod spare_files;
 pub mod storage_services;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
@@ -80,8 +81,8 @@ use crate::tasks;
 use access::Access;
 use budgets::ShardBudgets;
 use certificates::Certificates;
-use companions::CompanionLogs;
-use deleted_logs::DeletedLogs;
+use companions::CompanionState;
+use deleted_logs::DeletedLogsState;
 use directories::DirectoriesState;
 use dynamic::LiveConfig;
 use endpoints::ClientEndpoints;
@@ -100,15 +101,25 @@ use shutdown::ShutdownState;
 use storage_services::StorageServices;
 
 pub use clock_watch::restore_clock;
+pub use companions::CompanionLogs;
+pub use cordon::DirectoryCordons;
+pub use deleted_logs::DeletedLogs;
 pub use directories::Directories;
 pub use dynamic::{apply_catch_up_limits, controller_settings};
+pub use lifecycle::Lifecycle;
 pub use lifecycle::{ShardParts, storage};
+pub use load::DiskUsage;
+pub use load::load_report;
 pub use maintenance::maintain_unopened;
 pub use metadata::{
     MetadataImage, check_changes, default_replication, max_batch_len, needs_recovery, overrides,
     partition_count, settings_of as topic_settings_of,
 };
+pub use relay::Relays;
+pub use replicated::Assignments;
 pub use rounds::ShardRegistry;
+pub use snapshot::LogFaults;
+pub use snapshot::Statistics;
 
 /// The state that one core owns, shared by all its tasks.
 pub struct Shard {
@@ -119,7 +130,7 @@ pub struct Shard {
     clock: Rc<ShardClock>,
     directories: DirectoriesState,
     partitions: Partitions,
-    companions: CompanionLogs,
+    companions: CompanionState,
     recovery_limiter: RecoveryLimiter,
     /// The context shared by the shard's partitions, created on first use.
     replicas: OnceCell<Rc<ReplicaContext>>,
@@ -146,10 +157,10 @@ pub struct Shard {
     endpoints: ClientEndpoints,
     shutdown: ShutdownState,
     maintenance: MaintenanceSchedule,
-    deleted_logs: DeletedLogs,
-    is_releasing_spares: Cell<bool>,
+    deleted_logs: DeletedLogsState,
+    spare_files: spare_files::SpareFiles,
     closed_sizes: load::ClosedSizes,
-    is_reporting_cordons: Cell<bool>,
+    cordons: cordon::CordonState,
     task_watch: Arc<TaskWatch>,
     pause_timer: pause_timer::PauseTimer,
 }
@@ -215,11 +226,6 @@ impl Shard {
     /// Resolves when the configuration is reloaded after this call.
     pub fn config_changed(&self) -> impl Future<Output = ()> {
         self.config.changed()
-    }
-
-    /// Returns the logs that are kept although the metadata does not explain them.
-    pub fn unexplained_logs(&self) -> Vec<LogId> {
-        self.deleted_logs.unexplained()
     }
 
     /// Returns the tracker of suspected and recently fenced brokers.

@@ -17,7 +17,7 @@ use super::access::affects_access;
 use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::affects_quotas;
 use super::storage_services::StoreHead;
-use super::{Shard, dynamic, high_watermarks, partition_count};
+use super::{Shard, dynamic, high_watermarks, in_sync_changes, partition_count};
 use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::FindPartition;
@@ -77,18 +77,9 @@ impl Shard {
                             .await
                     }
                 },
-                Lookup::ToOpen => self.start_opening(id, settings),
+                Lookup::ToOpen => start_opening(self, id, settings),
             }
         }
-    }
-
-    /// Opens a log in a separate task, because the caller may be cancelled while others wait.
-    ///
-    /// Not inlined: every crate that awaits [`Shard::replica`] would compile log recovery again.
-    #[inline(never)]
-    fn start_opening(self: &Rc<Self>, id: LogId, settings: Rc<TopicSettings>) {
-        let opening = open(Rc::clone(self), id, settings);
-        tasks::catch_up_detached(named(Work::OpenLog.on(id), opening));
     }
 
     /// Returns the partition if it is open.
@@ -109,7 +100,8 @@ impl Shard {
             &published.cluster,
             &published.changes,
         );
-        self.report_in_sync_changes(
+        in_sync_changes::report(
+            self,
             &self.metadata.cluster(),
             &published.cluster,
             &published.changes,
@@ -129,8 +121,8 @@ impl Shard {
         if is_new_epoch {
             self.storage_services.recovery.broker_registered(self);
         }
-        self.apply_cordons();
-        self.record_joined();
+        self.cordons().apply();
+        self.assignments().record_joined();
         let (mut brokers_changed, mut deleted) = (false, Vec::new());
         for change in &published.changes {
             match change {
@@ -154,9 +146,9 @@ impl Shard {
                     }
                     NamedKind::Group | NamedKind::ClientMetrics => {}
                 },
-                Changed::TopicCreated(id) => self.open_replicas(Some(*id)),
+                Changed::TopicCreated(id) => self.assignments().open_replicas(Some(*id)),
                 Changed::Partition { log, .. } => {
-                    self.partition_changed(*log);
+                    self.assignments().partition_changed(*log);
                     high_watermarks::store_if_below_min_in_sync(self, *log);
                     self.storage_services.recovery.partition_changed(self, *log);
                 }
@@ -169,8 +161,8 @@ impl Shard {
             }
         }
         if !deleted.is_empty() {
-            self.announce_companions(deleted.iter().copied());
-            self.remove_unless_restored(deleted);
+            self.companions().announce(deleted.iter().copied());
+            self.deleted_logs().remove_unless_restored(deleted);
         }
         if published.changes.iter().any(affects_access) {
             self.apply_access_changes();
@@ -183,24 +175,14 @@ impl Shard {
         }
         if is_new_epoch {
             for partition in self.partitions.all_open() {
-                self.assign(&partition);
+                self.assignments().assign(&partition);
             }
-            self.open_replicas(None);
-            self.announce_all_companions();
+            self.assignments().open_replicas(None);
+            self.companions().announce_all();
         } else if brokers_changed {
-            self.broker_statuses_changed();
+            self.assignments().broker_statuses_changed();
         }
-        self.announce_changed_companions(&published.changes);
-    }
-
-    /// Returns whether no other broker is known to have this replica's data.
-    fn has_only_copy(&self, log: LogId) -> bool {
-        self.metadata.partition(log).is_ok_and(|state| {
-            let is_only_replica = state.replicas.len() == 1;
-            let in_sync = state.in_sync.iter().copied().collect();
-            RepairAction::for_replica(self.broker(), &in_sync, is_only_replica)
-                == RepairAction::Skip
-        })
+        self.companions().announce_changed(&published.changes);
     }
 
     /// Returns this shard's partitions of a topic, and their companion logs.
@@ -235,18 +217,36 @@ impl Shard {
         };
         for partition in open {
             if let Ok(settings) = self.metadata.settings(partition.id()) {
-                self.configure_partition(&partition, settings);
+                configure_partition(self, &partition, settings);
             }
         }
     }
+}
 
-    fn configure_partition(&self, partition: &Partition, settings: Rc<TopicSettings>) {
-        partition.apply_settings(log_settings(settings, partition.id()));
-        partition.require_keys(|| {
-            let visible = self.metadata.settings(partition.id().parent());
-            visible.is_ok_and(|settings| settings.cleanup_policy.compacts())
-        });
-    }
+/// Opens a log in a separate task, because the caller may be cancelled while others wait.
+///
+/// Not inlined: every crate that awaits [`Shard::replica`] would compile log recovery again.
+#[inline(never)]
+fn start_opening(shard: &Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
+    let opening = open(Rc::clone(shard), id, settings);
+    tasks::catch_up_detached(named(Work::OpenLog.on(id), opening));
+}
+
+/// Returns whether no other broker is known to have this replica's data.
+fn has_only_copy(shard: &Shard, log: LogId) -> bool {
+    shard.metadata.partition(log).is_ok_and(|state| {
+        let is_only_replica = state.replicas.len() == 1;
+        let in_sync = state.in_sync.iter().copied().collect();
+        RepairAction::for_replica(shard.broker(), &in_sync, is_only_replica) == RepairAction::Skip
+    })
+}
+
+fn configure_partition(shard: &Shard, partition: &Partition, settings: Rc<TopicSettings>) {
+    partition.apply_settings(log_settings(settings, partition.id()));
+    partition.delays().require_keys(|| {
+        let visible = shard.metadata.settings(partition.id().parent());
+        visible.is_ok_and(|settings| settings.cleanup_policy.compacts())
+    });
 }
 
 impl FindPartition for Rc<Shard> {
@@ -296,7 +296,7 @@ async fn recover(
     permit: Permit,
 ) -> Result<Rc<Partition>, Rejection> {
     let services = &shard.storage_services;
-    shard.prepare_layout(id).await?;
+    shard.companions().prepare_layout(id).await?;
     // Without its disk, the log would be created empty below the mount point.
     shard.directories().check_mounted(&directory).await?;
     let epoch = shard.metadata.partition(id).map(|state| state.leader_epoch);
@@ -315,7 +315,10 @@ async fn recover(
     high_watermarks::load(shard, &directory).await;
     // The journal may have the only copy of a single replica's records.
     if copies != ReplicaCount::Single {
-        shard.forget_if_removed(&directory, id).await?;
+        shard
+            .deleted_logs()
+            .forget_if_removed(&directory, id)
+            .await?;
     }
     let settings = log_settings(settings, id);
     let open_log = async || {
@@ -362,12 +365,15 @@ async fn recover(
                     .await?;
             }
             shard.directories().check_mounted(&directory).await?;
-            shard.keep_after_removal(&directory, id).await?;
+            shard
+                .deleted_logs()
+                .keep_after_removal(&directory, id)
+                .await?;
             if is_only_replica() && !log.settings().tiers() {
                 Box::pin(high_watermarks::check_end(&directory, &name, &log)).await?;
             }
             let partition = Partition::new(id, log, directory, shard.replicas());
-            if !shard.has_only_copy(id) {
+            if !has_only_copy(shard, id) {
                 partition.set_cleanup_limits();
             }
             // A slow store must not delay the opening of other logs.
@@ -388,10 +394,10 @@ async fn recover(
                 ))
                 .await?;
             }
-            shard.assign(&partition);
+            shard.assignments().assign(&partition);
             partition.record_problem();
             services.recovery.partition_opened(shard, &partition);
-            partition.queue_if_journaled();
+            partition.journal().queue_if_journaled();
             Ok(partition)
         }
         Err(error) => Err(reject(
@@ -411,13 +417,13 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
     if has_failed {
         // Retry here, because no client request triggers the opening of a follower.
         sleep(RETRY_AFTER).await;
-        return shard.open_if_replicated(id);
+        return shard.assignments().open_if_replicated(id);
     }
     // The settings may have changed in the meantime.
     if let (Some(partition), Ok(settings)) =
         (shard.partitions.open(id), shard.metadata.settings(id))
     {
-        shard.configure_partition(&partition, settings);
+        configure_partition(&shard, &partition, settings);
     }
     // Always set a deadline, to wake the maintenance task: it has no timer while no log is open.
     shard.maintenance.record_deadline(id, clock::timestamp());
@@ -464,7 +470,7 @@ pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
 async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
     let mut unexplained = None;
     if let Some(directory) = shard.directories().of(id).filter(|it| it.is_online()) {
-        match shard.is_explained(directory, id).await {
+        match shard.deleted_logs().is_explained(directory, id).await {
             true => remove_files_in(shard, directory, id).await,
             false => unexplained = Some(directory),
         }
@@ -472,11 +478,11 @@ async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
     shard.partitions.finish_removal(id);
     if let Some(directory) = unexplained {
         // After a failure, the journal keeps the records until the next start.
-        shard.destage_unexplained(directory, id).await;
+        shard.journals().destage_unexplained(directory, id).await;
     }
     // An interrupted move leaves a second copy.
     if shard.directories().has_multiple() || unexplained.is_some() {
-        shard.remove_unopened(&[id]);
+        shard.deleted_logs().remove_unopened(&[id]);
     }
 }
 

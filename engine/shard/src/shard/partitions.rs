@@ -203,7 +203,7 @@ impl Partitions {
             && partition.is_settled()
             && partition.is_only_replica()
             && !partition.is_watched()
-            && !partition.needs_destaging();
+            && !partition.journal().needs_destaging();
         if unused {
             self.slots.borrow_mut().remove(&id);
         }

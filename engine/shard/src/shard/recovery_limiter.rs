@@ -58,26 +58,24 @@ impl RecoveryLimiter {
     }
 }
 
-impl Shard {
-    /// Queues a replica to be opened in the background.
-    pub(super) fn queue_opening(self: &Rc<Self>, log: LogId) {
-        let limiter = &self.recovery_limiter;
-        limiter.queue.borrow_mut().push_back(log);
-        if limiter.workers.get() >= limiter.max_workers {
-            return;
-        }
-        limiter.workers.set(limiter.workers.get() + 1);
-        let shard = Rc::clone(self);
-        tasks::catch_up_detached(async move {
-            let limiter = &shard.recovery_limiter;
-            while let Some(log) = limiter.next() {
-                // The replica may have been reassigned in the meantime.
-                if shard.metadata.has_replica(log) && shard.draining().raised().is_none() {
-                    // The error is already logged.
-                    let _ = shard.replica(log).await;
-                }
-            }
-            limiter.workers.set(limiter.workers.get() - 1);
-        });
+/// Queues a replica to be opened in the background.
+pub(super) fn queue_opening(shard: &Rc<Shard>, log: LogId) {
+    let limiter = &shard.recovery_limiter;
+    limiter.queue.borrow_mut().push_back(log);
+    if limiter.workers.get() >= limiter.max_workers {
+        return;
     }
+    limiter.workers.set(limiter.workers.get() + 1);
+    let shard = Rc::clone(shard);
+    tasks::catch_up_detached(async move {
+        let limiter = &shard.recovery_limiter;
+        while let Some(log) = limiter.next() {
+            // The replica may have been reassigned in the meantime.
+            if shard.metadata.has_replica(log) && shard.draining().raised().is_none() {
+                // The error is already logged.
+                let _ = shard.replica(log).await;
+            }
+        }
+        limiter.workers.set(limiter.workers.get() - 1);
+    });
 }

@@ -28,7 +28,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// Maximum brokers tried as the relay for one request.
 const MAX_RELAYS: usize = 2;
 
-impl Shard {
+/// The routes to other brokers, direct or through a third one.
+#[derive(Clone, Copy)]
+pub struct Relays<'a> {
+    pub(super) shard: &'a Shard,
+}
+
+impl<'a> Relays<'a> {
     /// Sends a request to a shard of another broker. The caller must apply a timeout.
     ///
     /// # Errors
@@ -36,7 +42,7 @@ impl Shard {
     /// hangs in the meantime.
     #[boxed]
     pub async fn send_transaction_request(
-        &self,
+        self,
         broker: BrokerId,
         shard: ShardId,
         request: TransactionRequest,
@@ -51,12 +57,12 @@ impl Shard {
     /// Fails once the broker is fenced or its disk hangs. Such a broker may not know that its
     /// partitions have moved, and would keep the request waiting for a write that never commits.
     async fn fail_when_unavailable(
-        &self,
+        self,
         broker: BrokerId,
     ) -> Result<TransactionResponse, Rejection> {
         loop {
             sleep(CHECK_INTERVAL).await;
-            let cluster = self.metadata.cluster();
+            let cluster = self.shard.metadata.cluster();
             let state = cluster.broker(broker).map(|it| it.state);
             if state == Some(BrokerState::Fenced)
                 || cluster.disk_fault(broker) == Some(DiskFault::Hung)
@@ -68,14 +74,14 @@ impl Shard {
     }
 
     async fn call_on_any_route(
-        &self,
+        self,
         broker: BrokerId,
         shard: ShardId,
         request: TransactionRequest,
     ) -> Result<TransactionResponse, Rejection> {
         let peers = self.other_brokers()?;
         if !is_connected(peers, broker, shard).await {
-            for (relay, relay_shard) in self.relays(broker) {
+            for (relay, relay_shard) in self.candidates(broker) {
                 if !is_connected(peers, relay, relay_shard).await {
                     continue;
                 }
@@ -100,7 +106,7 @@ impl Shard {
     /// # Errors
     /// The same as [`Peers::call`].
     #[boxed]
-    pub async fn relay(&self, relayed: Relayed) -> Result<Response, Rejection> {
+    pub async fn relay(self, relayed: Relayed) -> Result<Response, Rejection> {
         let peers = self.connect_to(relayed.broker, relayed.shard).await?;
         let request = Request::Transaction(Box::new(relayed.request));
         peers.call(relayed.broker, relayed.shard, &request).await
@@ -108,12 +114,12 @@ impl Shard {
 
     /// Returns a reachable third broker if the direct link to `broker` is down.
     #[boxed]
-    pub async fn relay_for(&self, broker: BrokerId, shard: ShardId) -> Option<(BrokerId, ShardId)> {
-        let peers = self.peers()?;
+    pub async fn relay_for(self, broker: BrokerId, shard: ShardId) -> Option<(BrokerId, ShardId)> {
+        let peers = self.shard.peers()?;
         if is_connected(peers, broker, shard).await {
             return None;
         }
-        for (relay, relay_shard) in self.relays(broker) {
+        for (relay, relay_shard) in self.candidates(broker) {
             if is_connected(peers, relay, relay_shard).await {
                 return Some((relay, relay_shard));
             }
@@ -126,10 +132,13 @@ impl Shard {
     /// # Errors
     /// `BROKER_NOT_AVAILABLE` if that takes longer than a relay may hold a request.
     #[boxed]
-    pub async fn connect_to(&self, broker: BrokerId, shard: ShardId) -> Result<&Peers, Rejection> {
+    pub async fn connect_to(self, broker: BrokerId, shard: ShardId) -> Result<&Peers, Rejection> {
         let peers = self.other_brokers()?;
         if !peers.connects_within(broker, shard, CONNECT_WAIT).await {
-            let message = format!("broker {} cannot reach broker {broker}", self.broker());
+            let message = format!(
+                "broker {} cannot reach broker {broker}",
+                self.shard.broker()
+            );
             return Err(Rejection::new(ErrorCode::BrokerNotAvailable, message));
         }
         Ok(peers)
@@ -139,19 +148,19 @@ impl Shard {
     ///
     /// # Errors
     /// `BROKER_NOT_AVAILABLE` on a standalone broker.
-    pub fn other_brokers(&self) -> Result<&Peers, Rejection> {
+    pub fn other_brokers(self) -> Result<&'a Peers, Rejection> {
         let no_peers =
             || Rejection::new(ErrorCode::BrokerNotAvailable, "there are no other brokers");
-        self.peers().ok_or_else(no_peers)
+        self.shard.peers().ok_or_else(no_peers)
     }
 
     /// Returns the relay candidates. This broker's shards are spread over those of each relay.
-    fn relays(&self, to: BrokerId) -> Vec<(BrokerId, ShardId)> {
-        let cluster = self.metadata.cluster();
+    fn candidates(self, to: BrokerId) -> Vec<(BrokerId, ShardId)> {
+        let cluster = self.shard.metadata.cluster();
         let third = cluster.brokers();
-        let third = third.filter(|it| it.id != to && it.id != self.broker());
+        let third = third.filter(|it| it.id != to && it.id != self.shard.broker());
         let active = third.filter(|it| cluster.is_active(it.id));
-        let shards = active.map(|it| (it.id, ShardId(self.id().0 % it.shards.max(1))));
+        let shards = active.map(|it| (it.id, ShardId(self.shard.id().0 % it.shards.max(1))));
         shards.take(MAX_RELAYS).collect()
     }
 }

@@ -13,6 +13,7 @@ use millrace_replication::partition::ReplicaSettings;
 
 use super::Shard;
 use super::opening::remove;
+use super::recovery_limiter::queue_opening;
 use super::replica_streams::{PeerStream, StreamEnds};
 use crate::partition::replicas::{Link, ReplicaContext, ReplicaContextParts, image};
 use crate::partition::{Partition, partition_name};
@@ -23,12 +24,13 @@ impl Shard {
     /// Returns the context shared by this shard's replicas.
     pub fn replicas(self: &Rc<Self>) -> &Rc<ReplicaContext> {
         self.replicas.get_or_init(|| {
-            let context = ReplicaContext::new(self.replica_context_parts());
+            let context = ReplicaContext::new(replica_context_parts(self));
             let services = &self.storage_services;
             context
                 .remote_tier
                 .get_or_init(|| services.tiering.remote_tier(self));
             context.delay_validator.get_or_init(|| services.delays);
+            context.topic_rules.get_or_init(|| services.topic_rules);
             context
                 .other_replicas
                 .get_or_init(|| services.recovery.other_replicas(self));
@@ -39,73 +41,33 @@ impl Shard {
             context
         })
     }
+}
 
-    fn replica_context_parts(self: &Rc<Self>) -> ReplicaContextParts {
-        let shard = Rc::downgrade(self);
-        let controller = self.controller.clone();
-        let millis = |period: Period| i64::try_from(period.0.as_millis()).unwrap_or(i64::MAX);
-        ReplicaContextParts {
-            broker: self.broker(),
-            shard: self.id(),
-            cluster: self
-                .peers
-                .as_ref()
-                .map_or_else(ClusterId::default, Peers::cluster),
-            settings: ReplicaSettings {
-                max_lag_ms: millis(self.config().replica_lag_time_max),
-                disconnect_timeout_ms: millis(self.config().replica_disconnect_timeout),
-                ..ReplicaSettings::default()
-            },
-            throttle: Arc::clone(&self.throttle),
-            metrics: self.metrics.clone(),
-            budget: self.budgets.new_follower_budget(),
-            schedule_maintenance: Box::new({
-                let shard = shard.clone();
-                move |log, deadline| {
-                    if let Some(shard) = shard.upgrade() {
-                        shard.maintenance.record_deadline(log, deadline);
-                    }
-                }
-            }),
-            withdraw: Box::new({
-                let shard = shard.clone();
-                move |log| {
-                    if let Some(shard) = shard.upgrade() {
-                        shard.storage_services.directories.withdraw(&shard, log);
-                    }
-                }
-            }),
-            name_of: Box::new({
-                let shard = shard.clone();
-                move |log| match shard.upgrade() {
-                    Some(shard) => partition_name(&shard.metadata.name(log.topic), log),
-                    None => log.to_string().into(),
-                }
-            }),
-            feature_level: Box::new(move || {
-                shard.upgrade().map_or(0, |it| it.supported_feature_level())
-            }),
-            propose: Box::new(move |command| {
-                let controller = controller.clone();
-                Box::pin(async move { controller.propose(command).await })
-            }),
-        }
-    }
+/// The steps that apply the metadata to the shard's replicas.
+#[derive(Clone, Copy)]
+pub struct Assignments<'a> {
+    pub(super) shard: &'a Rc<Shard>,
+}
 
+impl Assignments<'_> {
     /// Passes a partition its state from the image. Does nothing until the broker is registered.
-    pub(super) fn assign(&self, partition: &Partition) {
-        let cluster = self.metadata.cluster();
+    pub(super) fn assign(self, partition: &Partition) {
+        let cluster = self.shard.metadata.cluster();
         let (Some(broker_epoch), Some(state)) = (
-            self.membership.broker_epoch(),
+            self.shard.membership.broker_epoch(),
             cluster.partition_of(partition.id()),
         ) else {
             return;
         };
         let broker_statuses = image::broker_statuses(&cluster, partition.id(), state);
-        partition.set_companions(cluster.companions(partition.id().topic));
-        let services = &self.storage_services;
-        if !services.recovery.prepare_assignment(self, partition, state)
-            || services.tiering.must_recover(self, partition.id())
+        partition
+            .shared_isr()
+            .set_companions(cluster.companions(partition.id().topic));
+        let services = &self.shard.storage_services;
+        if !services
+            .recovery
+            .prepare_assignment(self.shard, partition, state)
+            || services.tiering.must_recover(self.shard, partition.id())
         {
             // The role begins with the change that skips the epochs or clears the mark.
             let mut state = state.clone();
@@ -116,18 +78,18 @@ impl Shard {
     }
 
     /// Raises `joined` once the broker is active in its cluster.
-    pub(super) fn record_joined(&self) {
-        let is_active = self.metadata.cluster().is_active(self.broker());
+    pub(super) fn record_joined(self) {
+        let is_active = self.shard.metadata.cluster().is_active(self.shard.broker());
         if is_active {
-            self.membership.record_active();
+            self.shard.membership.record_active();
         }
     }
 
     /// Passes changed broker states to the open partitions, because they affect which replicas may
     /// be in sync.
-    pub(super) fn broker_statuses_changed(&self) {
-        let cluster = self.metadata.cluster();
-        for partition in self.partitions.all_open() {
+    pub(super) fn broker_statuses_changed(self) {
+        let cluster = self.shard.metadata.cluster();
+        for partition in self.shard.partitions.all_open() {
             if let Some(state) = cluster.partition_of(partition.id()) {
                 partition.set_broker_statuses(&image::broker_statuses(
                     &cluster,
@@ -140,60 +102,61 @@ impl Shard {
 
     /// Handles a partition that is new to this broker, or whose leader, replicas or in-sync set
     /// changed.
-    pub fn partition_changed(self: &Rc<Self>, log: LogId) {
-        if !self.owns(log) {
+    pub fn partition_changed(self, log: LogId) {
+        if !self.shard.owns(log) {
             return;
         }
-        for log in self.metadata.companions(log.topic).logs(log) {
+        for log in self.shard.metadata.companions(log.topic).logs(log) {
             self.assignment_changed(log);
         }
     }
 
-    fn assignment_changed(self: &Rc<Self>, log: LogId) {
-        if let Some(partition) = self.partitions.open(log) {
+    fn assignment_changed(self, log: LogId) {
+        if let Some(partition) = self.shard.partitions.open(log) {
             self.assign(&partition);
-            self.keep_open_log(partition);
+            self.shard.deleted_logs().keep_open_log(partition);
         }
-        self.directories().record_unassigned(log);
-        match self.metadata.has_replica(log) {
+        self.shard.directories().record_unassigned(log);
+        match self.shard.metadata.has_replica(log) {
             true => self.open_if_replicated(log),
             // Most changes concern partitions that this broker never had.
-            false if self.partitions.is_in_use(log) => self.remove_unassigned(log),
+            false if self.shard.partitions.is_in_use(log) => self.remove_unassigned(log),
             false => {}
         }
     }
 
     /// Removes a replica that is no longer assigned to this broker, including its files.
-    fn remove_unassigned(self: &Rc<Self>, log: LogId) {
+    fn remove_unassigned(self, log: LogId) {
         let ended = self
+            .shard
             .partitions
             .remove([log], ErrorCode::NotLeaderOrFollower);
         for partition in ended {
-            let removing = remove(Rc::clone(self), partition);
+            let removing = remove(Rc::clone(self.shard), partition);
             tasks::background(named(Work::RemoveLog.on(log), removing));
         }
     }
 
     /// Opens this shard's replicated partitions, of one topic or of all: followers must fetch, and
     /// leaders must be ready for them. Unreplicated partitions are opened on first use.
-    pub(super) fn open_replicas(self: &Rc<Self>, topic: Option<TopicId>) {
-        if !self.membership.is_registered() {
+    pub(super) fn open_replicas(self, topic: Option<TopicId>) {
+        if !self.shard.membership.is_registered() {
             return;
         }
         let logs: Vec<LogId> = {
-            let cluster = self.metadata.cluster();
+            let cluster = self.shard.metadata.cluster();
             let selected: Vec<&ClusterTopic> = match topic {
                 Some(id) => cluster.topic(id).into_iter().collect(),
                 None => cluster.topics().collect(),
             };
             selected
                 .into_iter()
-                .flat_map(|it| self.own_logs(it))
+                .flat_map(|it| self.shard.own_logs(it))
                 .collect()
         };
         for log in logs
             .into_iter()
-            .filter(|log| self.metadata.has_replica(*log))
+            .filter(|log| self.shard.metadata.has_replica(*log))
         {
             self.open_if_replicated(log);
         }
@@ -201,18 +164,74 @@ impl Shard {
 
     /// Opens a partition if it is replicated or needs leader recovery. A failed opening is retried
     /// after a delay.
-    pub(super) fn open_if_replicated(self: &Rc<Self>, log: LogId) {
-        self.storage_services.tiering.recover_leader(self, log);
+    pub(super) fn open_if_replicated(self, log: LogId) {
+        self.shard
+            .storage_services
+            .tiering
+            .recover_leader(self.shard, log);
         let is_replicated = {
-            let cluster = self.metadata.cluster();
+            let cluster = self.shard.metadata.cluster();
             let partition = cluster.partition_of(log);
             partition.is_some_and(|partition| partition.replicas.len() > 1)
         };
-        let has_replica = self.metadata.has_replica(log);
-        let is_ready = self.membership.is_registered() && self.partitions.open(log).is_none();
+        let has_replica = self.shard.metadata.has_replica(log);
+        let is_ready =
+            self.shard.membership.is_registered() && self.shard.partitions.open(log).is_none();
         if is_replicated && has_replica && is_ready {
-            self.queue_opening(log);
+            queue_opening(self.shard, log);
         }
+    }
+}
+
+fn replica_context_parts(shard: &Rc<Shard>) -> ReplicaContextParts {
+    let weak = Rc::downgrade(shard);
+    let controller = shard.controller.clone();
+    let millis = |period: Period| i64::try_from(period.0.as_millis()).unwrap_or(i64::MAX);
+    ReplicaContextParts {
+        broker: shard.broker(),
+        shard: shard.id(),
+        cluster: shard
+            .peers
+            .as_ref()
+            .map_or_else(ClusterId::default, Peers::cluster),
+        settings: ReplicaSettings {
+            max_lag_ms: millis(shard.config().replica_lag_time_max),
+            disconnect_timeout_ms: millis(shard.config().replica_disconnect_timeout),
+            ..ReplicaSettings::default()
+        },
+        throttle: Arc::clone(&shard.throttle),
+        metrics: shard.metrics.clone(),
+        budget: shard.budgets.new_follower_budget(),
+        schedule_maintenance: Box::new({
+            let shard = weak.clone();
+            move |log, deadline| {
+                if let Some(shard) = shard.upgrade() {
+                    shard.maintenance.record_deadline(log, deadline);
+                }
+            }
+        }),
+        withdraw: Box::new({
+            let shard = weak.clone();
+            move |log| {
+                if let Some(shard) = shard.upgrade() {
+                    shard.storage_services.directories.withdraw(&shard, log);
+                }
+            }
+        }),
+        name_of: Box::new({
+            let shard = weak.clone();
+            move |log| match shard.upgrade() {
+                Some(shard) => partition_name(&shard.metadata.name(log.topic), log),
+                None => log.to_string().into(),
+            }
+        }),
+        feature_level: Box::new(move || {
+            weak.upgrade().map_or(0, |it| it.supported_feature_level())
+        }),
+        propose: Box::new(move |command| {
+            let controller = controller.clone();
+            Box::pin(async move { controller.propose(command).await })
+        }),
     }
 }
 

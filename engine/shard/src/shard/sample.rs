@@ -11,7 +11,7 @@ use millrace_net::pauses::PauseCause;
 
 use super::pace::offload;
 use super::snapshot::gather_runtime_stats;
-use super::{Shard, partition_count};
+use super::{Statistics, partition_count};
 use crate::metrics::attribution::MAX_SOURCES;
 use crate::metrics::{Counter, Stage};
 use crate::partition::problems::ProblemKind;
@@ -23,19 +23,21 @@ const MAX_PARTITIONS: usize = 8192;
 /// Each shard reports this many sources of each kind, however many shards there are.
 const MIN_SOURCES: usize = 4;
 
-impl Shard {
+impl Statistics<'_> {
     /// Returns the shard's counters and the state of the partitions that it leads.
     #[boxed]
-    pub async fn sample(&self) -> ShardSample {
+    pub async fn sample(self) -> ShardSample {
         self.gather_services().await;
-        let replicas = self.replicas.get();
-        self.endpoints.gather(&self.metrics);
+        let replicas = self.shard.replicas.get();
+        self.shard.endpoints.gather(&self.shard.metrics);
         let pauses = PauseCause::ALL
             .into_iter()
-            .zip(self.pauses())
+            .zip(self.shard.pauses())
             .filter(|(_, it)| it.count > 0);
-        let requests = self.metrics.latencies().requests().into_iter();
+        let requests = self.shard.metrics.latencies().requests().into_iter();
         let full = self
+            .shard
+            .faults()
             .problems()
             .into_iter()
             .filter(|it| it.kind == ProblemKind::DiskFull);
@@ -46,44 +48,44 @@ impl Shard {
             requests: requests
                 .map(|(api, it)| (api.to_owned(), it.histogram.len()))
                 .collect(),
-            errors: self.metrics.errors(),
+            errors: self.shard.metrics.errors(),
             full_partitions: full.count() as u64,
             counters: self.counters(),
-            memory_waiters: self.budget().waiters() as u64,
+            memory_waiters: self.shard.budget().waiters() as u64,
             follower_waits: replicas
                 .map(|it| it.follower_waits.totals())
                 .unwrap_or_default(),
             ..ShardSample::default()
         };
-        let limit = (MAX_SOURCES / usize::from(self.shards().get())).max(MIN_SOURCES);
-        let attribution = self.metrics.attribution();
-        sample.events = attribution.events(limit, |id| self.metadata.name(id));
+        let limit = (MAX_SOURCES / usize::from(self.shard.shards().get())).max(MIN_SOURCES);
+        let attribution = self.shard.metrics.attribution();
+        sample.events = attribution.events(limit, |id| self.shard.metadata.name(id));
         sample.clients = self.sample_clients(limit).await;
         self.sample_partitions(&mut sample).await;
         sample
     }
 
-    async fn sample_clients(&self, limit: usize) -> Vec<ClientTraffic> {
-        let (attribution, now) = (self.metrics.attribution(), millrace_runtime::now());
+    async fn sample_clients(self, limit: usize) -> Vec<ClientTraffic> {
+        let (attribution, now) = (self.shard.metrics.attribution(), millrace_runtime::now());
         if let Some(clients) = attribution.recent_traffic(now) {
             return clients;
         }
         let mut clients = Vec::new();
-        for service in self.services.iter() {
-            clients.extend(service.client_traffic(self).await);
+        for service in self.shard.services.iter() {
+            clients.extend(service.client_traffic(self.shard).await);
         }
         let clients = offload(clients.len(), move || busiest(clients, limit)).await;
         attribution.keep_traffic(now, &clients);
         clients
     }
 
-    fn counters(&self) -> ShardCounters {
-        gather_runtime_stats(&self.metrics);
+    fn counters(self) -> ShardCounters {
+        gather_runtime_stats(&self.shard.metrics);
         self.gather_journal();
-        let counter = |counter| self.metrics.counter(counter);
-        let acks = self.metrics.ack_latencies();
-        let durable = self.metrics.counts(Stage::Device);
-        let writes = self.directories().iter().map(|it| it.device.totals());
+        let counter = |counter| self.shard.metrics.counter(counter);
+        let acks = self.shard.metrics.ack_latencies();
+        let durable = self.shard.metrics.counts(Stage::Device);
+        let writes = self.shard.directories().iter().map(|it| it.device.totals());
         let writes = writes.reduce(|sum, next| (sum.0 + next.0, sum.1 + next.1));
         let (log_writes, log_write_time) = writes.unwrap_or_default();
         ShardCounters {
@@ -120,23 +122,26 @@ impl Shard {
         }
     }
 
-    async fn sample_partitions(&self, sample: &mut ShardSample) {
-        let limit = MAX_PARTITIONS / usize::from(self.shards().get());
-        let (mut recent, mut pace) = (BinaryHeap::new(), self.pace());
-        for partition in self.partitions.all_open() {
+    async fn sample_partitions(self, sample: &mut ShardSample) {
+        let limit = MAX_PARTITIONS / usize::from(self.shard.shards().get());
+        let (mut recent, mut pace) = (BinaryHeap::new(), self.shard.pace());
+        for partition in self.shard.partitions.all_open() {
             pace.step().await;
             let log = partition.id();
             if log.companion_kind().is_some() {
                 continue;
             }
-            let waiting = self.partitions.open(log.companion(Companion::Waiting));
+            let waiting = self
+                .shard
+                .partitions
+                .open(log.companion(Companion::Waiting));
             let bytes = waiting
                 .as_ref()
                 .unwrap_or(&partition)
                 .produced_totals()
                 .bytes;
-            let state = self.metadata.partition(log).ok();
-            let Some(state) = state.filter(|it| it.leader == Some(self.broker())) else {
+            let state = self.shard.metadata.partition(log).ok();
+            let Some(state) = state.filter(|it| it.leader == Some(self.shard.broker())) else {
                 continue;
             };
             for replica in &state.replicas {
@@ -164,12 +169,13 @@ impl Shard {
         }
         let samples = pace.map(recent, |(_, log, [bytes, consumed, end], codec)| {
             PartitionSample {
-                topic: self.metadata.name(log.topic).to_string(),
+                topic: self.shard.metadata.name(log.topic).to_string(),
                 partition: log.partition.0,
                 bytes,
                 consumed,
                 end: Some(end),
                 topic_partitions: self
+                    .shard
                     .metadata
                     .cluster()
                     .topic(log.topic)

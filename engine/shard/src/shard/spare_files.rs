@@ -1,19 +1,26 @@
 //! Releases the segment files that are kept for reuse, when their space is needed.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use super::Shard;
 use crate::tasks;
 
+/// The state of the task that releases spare files. At most one such task runs.
+#[derive(Default)]
+pub(super) struct SpareFiles {
+    is_releasing: Cell<bool>,
+}
+
 /// Removes the spare files of all shards in the background, unless that is in progress.
 pub(super) fn release_all(shard: &Rc<Shard>) {
-    if shard.is_releasing_spares.replace(true) {
+    if shard.spare_files.is_releasing.replace(true) {
         return;
     }
     let shard = Rc::clone(shard);
     tasks::background(async move {
         shard.on_all(release).await;
-        shard.is_releasing_spares.set(false);
+        shard.spare_files.is_releasing.set(false);
     });
 }
 

@@ -3,7 +3,7 @@
 //! `millrace-services` implements these traits. Unlike a [`Service`](super::services::Service), which
 //! only receives notifications, each of them takes part in opening, assigning or maintaining a log.
 //!
-//! **Invariant:** an append calls none of them.
+//! **Invariant:** an append calls only the [`TopicRules`], and only for a topic that has any.
 
 use std::any::Any;
 use std::rc::Rc;
@@ -14,7 +14,9 @@ use millrace_storage::OpenError;
 
 use super::Shard;
 use super::services::ServiceFuture;
-use crate::partition::{DelayValidator, OtherReplicas, Partition, PartitionLog, RemoteTier};
+use crate::partition::{
+    DelayValidator, OtherReplicas, Partition, PartitionLog, RemoteTier, TopicRules,
+};
 
 /// The storage services of one shard.
 pub struct StorageServices {
@@ -22,6 +24,7 @@ pub struct StorageServices {
     pub recovery: Box<dyn RecoveryService>,
     pub directories: Box<dyn DirectoryService>,
     pub delays: &'static dyn DelayValidator,
+    pub topic_rules: TopicRules,
 }
 
 /// What an object store has of a log. Only the [`TieringService`] knows the type.

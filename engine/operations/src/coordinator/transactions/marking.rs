@@ -316,7 +316,7 @@ impl Settle for InFlightMarker {
 /// Flushes the log. The coordinator forgets a transaction once its markers are written, so they
 /// must survive a power loss even with `write.caching`.
 async fn make_durable(partition: &Partition) -> ErrorCode {
-    match partition.flush().await {
+    match partition.writer().flush().await {
         Ok(()) => ErrorCode::None,
         Err(error) => {
             millrace_log::warn!(partition = partition.name(), %error, "a transaction marker could not be made durable");

@@ -180,7 +180,10 @@ impl<'a> Transactions<'a> {
             let message = format!("broker {broker} did not answer in time");
             Err(Rejection::new(ErrorCode::RequestTimedOut, message))
         };
-        let response = self.shard.send_transaction_request(broker, to, request);
+        let response = self
+            .shard
+            .relays()
+            .send_transaction_request(broker, to, request);
         // Clients retry only the coordinator's errors.
         or(response, timed_out).await.map_err(|it| match it.code {
             ErrorCode::BrokerNotAvailable => {

@@ -172,7 +172,9 @@ async fn write(
         return Ok(write_markers(shard, MarkerOrigin::Coordinator, markers).await);
     }
     let request = TransactionRequest::WriteMarkers(markers);
-    let pending = shard.send_transaction_request(to, ShardId(0), request);
+    let pending = shard
+        .relays()
+        .send_transaction_request(to, ShardId(0), request);
     let timed_out = async {
         sleep(RESPONSE_TIMEOUT).await;
         let message = format!("broker {to} did not answer in time");

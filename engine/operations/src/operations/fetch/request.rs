@@ -6,6 +6,7 @@ use std::rc::Rc;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use millrace_net::TimeSlice;
 use millrace_services::TieredPartition;
+use millrace_services::mirror::end_offset_for_client_epoch;
 use millrace_services::remote::RecordLocation;
 use millrace_shard::pages::{Run, records_in};
 use millrace_shard::partition::Partition;
@@ -294,7 +295,7 @@ fn diverging(partition: &Partition, last_fetched: LeaderEpoch, offset: Offset) -
     let (epoch, end) = match last_fetched == partition.leader_epoch() {
         // The log knows an epoch only once it has records from it.
         true => (last_fetched, log.accepted_end()),
-        false => partition.end_offset_for_client_epoch(last_fetched),
+        false => end_offset_for_client_epoch(partition, last_fetched),
     };
     (epoch < last_fetched || end < offset).then_some(Portion::Diverging(epoch, end))
 }

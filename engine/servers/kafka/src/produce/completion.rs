@@ -134,7 +134,7 @@ async fn add_error_messages(
             continue;
         };
         if lacks_message(result) {
-            let query = move |owner: Rc<Shard>| async move { owner.problem_of(log) };
+            let query = move |owner: Rc<Shard>| async move { owner.faults().problem_of(log) };
             let problem = shard.on(shard.owner(log), query).await;
             result.message = problem.ok().flatten();
         }

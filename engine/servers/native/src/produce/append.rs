@@ -113,7 +113,11 @@ impl Appender {
         acks: &Rc<impl AckLane>,
     ) {
         partition.room(frame.len()).await;
-        let checking = partition.check_frame(&mut frame.chunks, &self.sampler, self.shard.budget());
+        let checking = partition.validator().check_frame(
+            &mut frame.chunks,
+            &self.sampler,
+            self.shard.budget(),
+        );
         let (growth, keys) = split_check_result(checking.await);
         let sent = match &self.transaction {
             None => Ok(BatchInput::Frame(&frame.chunks, keys)),

@@ -300,7 +300,7 @@ fn uploadable(partition: &Partition, next: Offset) -> Option<Range<Offset>> {
 
 fn read_failure(partition: &Partition, error: &ReadError) -> BacklogCause {
     if matches!(error, ReadError::Damaged { .. }) {
-        partition.repair_if_damaged();
+        partition.repair().start_if_needed();
     }
     log_failure(error)
 }

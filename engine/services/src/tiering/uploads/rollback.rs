@@ -145,7 +145,9 @@ impl Uploads<'_> {
             bucket_end(bucket, head, log).await
         };
         match end.await {
-            Ok(end) if epoch >= head.leader_epoch => partition.adopt(epoch, &end).await?,
+            Ok(end) if epoch >= head.leader_epoch => {
+                partition.candidate().adopt(epoch, &end).await?
+            }
             Err(error @ TierError::Bucket(_)) => return Err(error.into()),
             _ => return Ok(Comparison::Differs),
         }

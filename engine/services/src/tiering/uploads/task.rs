@@ -283,6 +283,6 @@ fn follow_switching_off(partition: &Partition) {
     let (log, head) = (partition.log(), partition.log().tier());
     let is_emptied = !log.settings().tiers() && head.serial > 0 && !head.has_records();
     if is_emptied && log.log_start() < log.local_start() {
-        partition.advance_start(log.local_start());
+        partition.truncator().advance_start(log.local_start());
     }
 }

@@ -208,7 +208,7 @@ async fn raise_log_start(
         return Ok(());
     }
     partition.check_leader().map_err(log_failure)?;
-    let moved = partition.set_log_start(to).await;
+    let moved = partition.writer().set_log_start(to).await;
     moved.map_err(log_failure)?;
     millrace_log::info!(
         partition = partition.name(),

@@ -59,7 +59,7 @@ async fn open_all(shard: Rc<Shard>, logs: Vec<LogId>) {
     let sizes = &shard.uploads().state().unopened.0;
     let _permit = shard.uploads().state().openings.reserve(1).await;
     for &log in &logs {
-        let bytes = shard.disk_bytes(log).await.unwrap_or(0);
+        let bytes = shard.disk_usage().disk_bytes(log).await.unwrap_or(0);
         sizes
             .borrow_mut()
             .entry(log)

@@ -29,6 +29,7 @@ use crate::clock;
 use crate::notice::{Notified, Notify};
 use crate::partition::Partition;
 pub use group::{JournalGroup, Journals};
+pub(crate) use partition::JournalMember;
 pub(super) use partition::Member;
 pub(crate) use policy::FULL_SPEED_FILL;
 use policy::{Decisions, Policy, SATURATION_WRITERS, SMALL_WRITE, SPEEDUP_FILL, Slot};
@@ -193,7 +194,7 @@ impl Journaling {
     pub(crate) fn next_to_destage(&self) -> Option<Rc<Partition>> {
         loop {
             let (next, _) = self.destage_queue.borrow_mut().pop_front()?;
-            if let Some(partition) = next.upgrade().filter(|next| next.mark_dequeued()) {
+            if let Some(partition) = next.upgrade().filter(|next| next.journal().mark_dequeued()) {
                 return Some(partition);
             }
         }

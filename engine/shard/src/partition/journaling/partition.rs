@@ -10,8 +10,8 @@ use millrace_runtime::{Class, spawn};
 use millrace_storage::IoClass;
 
 use crate::budget::Permit;
-use crate::partition::Partition;
 use crate::partition::dirty::Retained;
+use crate::partition::{Partition, PartitionLog};
 
 /// The device's operations for a write with its flush, and for the first write of a log.
 const DURABLE_WRITE_OPERATIONS: u64 = 2;
@@ -71,11 +71,17 @@ impl WritePermit {
     }
 }
 
-impl Partition {
+/// The log's membership in its shard's journal.
+#[derive(Clone, Copy)]
+pub(crate) struct JournalMember<'a> {
+    pub(in crate::partition) partition: &'a Partition,
+}
+
+impl<'a> JournalMember<'a> {
     /// Returns whether the log has data to make durable and no active writer. Journaled data counts
     /// as durable.
-    pub(in crate::partition) fn needs_writer(&self) -> bool {
-        let log = &self.log;
+    pub(in crate::partition) fn needs_writer(self) -> bool {
+        let log = self.log();
         // A delayed write needs its timer even while another task is flushing the log.
         let is_delayed =
             || log.pending_bytes() > 0 && log.may_delay_write() || log.deferred_from().is_some();
@@ -84,26 +90,27 @@ impl Partition {
 
     /// Adds the log's non-durable data to the next journal write, if the policy prefers that.
     /// Returns whether it did.
-    pub(in crate::partition) fn join_journal(&self) -> bool {
-        let (new, pending) = (self.log.volatile_bytes(), self.log.pending_bytes());
-        let journaling = &self.directory().journaling;
-        if !self.member.has_had_batch.replace(true)
+    pub(in crate::partition) fn join(self) -> bool {
+        let (new, pending) = (self.log().volatile_bytes(), self.log().pending_bytes());
+        let journaling = &self.partition.directory().journaling;
+        if !self.partition.member.has_had_batch.replace(true)
             && self.is_new()
-            && !self.log.settings().write_caching
+            && !self.log().settings().write_caching
         {
             journaling.record_new_log(new);
         }
         if !journaling.should_journal(new, pending) {
             return false;
         }
-        match self.member.membership.get() {
-            JournalMembership::Joined if self.log.join_journal() => {
+        match self.partition.member.membership.get() {
+            JournalMembership::Joined if self.log().join_journal() => {
                 let retained = self
+                    .partition
                     .weak_self
                     .upgrade()
-                    .map(|partition| self.context.dirty.retain(partition));
-                self.member.waiting.set(retained);
-                self.member.durable.set(self.log.durable_end());
+                    .map(|partition| self.partition.context.dirty.retain(partition));
+                self.partition.member.waiting.set(retained);
+                self.partition.member.durable.set(self.log().durable_end());
                 journaling.write();
                 true
             }
@@ -119,20 +126,20 @@ impl Partition {
 
     /// Adds the new frames of a log that already waits for the journal to the next journal write.
     /// If they are too large, the log writes them when that wait ends.
-    pub(in crate::partition) fn rejoin_journal(&self) {
-        let journaling = &self.directory().journaling;
-        if journaling.should_journal(self.log.volatile_bytes(), 0) && self.log.join_journal() {
+    pub(in crate::partition) fn rejoin(self) {
+        let journaling = &self.partition.directory().journaling;
+        if journaling.should_journal(self.log().volatile_bytes(), 0) && self.log().join_journal() {
             journaling.write();
         }
     }
 
     /// Waits for a permit to write directly. Returns `None` if the log has joined the journal
     /// meanwhile or has nothing left to write.
-    pub(in crate::partition) async fn write_permit(&self) -> Option<WritePermit> {
-        let journaling = &self.directory().journaling;
+    pub(in crate::partition) async fn write_permit(self) -> Option<WritePermit> {
+        let journaling = &self.partition.directory().journaling;
         // Creating a file takes several writes. New logs queue for it, so that they can still
         // change to the journal when it is activated.
-        let creates_file = self.is_new() && !self.log.settings().write_caching;
+        let creates_file = self.is_new() && !self.log().settings().write_caching;
         if !journaling.requires_permits() && !creates_file {
             return Some(WritePermit {
                 permit: None,
@@ -148,14 +155,15 @@ impl Partition {
         };
         let others = async {
             // Meanwhile another task may write the log, or the log may join the journal.
-            let membership = self.member.membership.get();
+            let membership = self.partition.member.membership.get();
             let is_as_before = || {
-                let has_joined = self.member.membership.get() == JournalMembership::Joined;
+                let has_joined =
+                    self.partition.member.membership.get() == JournalMembership::Joined;
                 membership == JournalMembership::Joined || !has_joined
             };
-            while self.log.has_volatile() && !self.log.is_latched() && is_as_before() {
-                let changed = self.log.changed();
-                self.settle();
+            while self.log().has_volatile() && !self.log().is_latched() && is_as_before() {
+                let changed = self.log().changed();
+                self.partition.settle();
                 changed.await;
             }
             None
@@ -165,18 +173,18 @@ impl Partition {
 
     /// Returns whether the log is joining the journal or waits for its file, and should not write
     /// meanwhile, because creating its first segment would take longer.
-    pub(in crate::partition) fn awaits_journal(&self) -> bool {
+    pub(in crate::partition) fn awaits_journal(self) -> bool {
         self.is_new()
-            && (self.member.membership.get() == JournalMembership::Joining
-                || self.directory().journaling.file_wait().is_some())
+            && (self.partition.member.membership.get() == JournalMembership::Joining
+                || self.partition.directory().journaling.file_wait().is_some())
     }
 
-    /// Resolves when [`Partition::awaits_journal`] no longer holds.
-    pub(in crate::partition) async fn joined(&self) {
+    /// Resolves when [`JournalMember::awaits_journal`] no longer holds.
+    pub(in crate::partition) async fn joined(self) {
         while self.awaits_journal() {
-            let journaling = &self.directory().journaling;
-            if self.member.membership.get() == JournalMembership::Joining {
-                self.log.changed().await;
+            let journaling = &self.partition.directory().journaling;
+            if self.partition.member.membership.get() == JournalMembership::Joining {
+                self.log().changed().await;
             } else if let Some(remaining) = journaling.file_wait() {
                 or(
                     journaling.file_wait_ended.notified(),
@@ -187,16 +195,19 @@ impl Partition {
         }
     }
 
-    fn is_new(&self) -> bool {
-        self.log.written_end() == Offset::ZERO
+    fn is_new(self) -> bool {
+        self.log().written_end() == Offset::ZERO
     }
 
     /// Starts joining the journal. Unless it is new, the log writes directly until that completes.
-    fn start_joining(&self) {
-        let Some(partition) = self.weak_self.upgrade() else {
+    fn start_joining(self) {
+        let Some(partition) = self.partition.weak_self.upgrade() else {
             return;
         };
-        self.member.membership.set(JournalMembership::Joining);
+        self.partition
+            .member
+            .membership
+            .set(JournalMembership::Joining);
         let join = async move {
             let directory = partition.directory();
             let permit = directory.journaling.joins.acquire(1).await;
@@ -214,63 +225,69 @@ impl Partition {
             // Wake a writer that waits for a permit, because it can now use the journal.
             partition.log.notify();
         };
-        let join = named(Work::WriteLog.on(self.id), join);
+        let join = named(Work::WriteLog.on(self.partition.id), join);
         spawn(Class::Foreground, join).detach();
     }
 
     /// Acknowledges the batches that the journal has made durable, if the log waits for it.
-    pub(in crate::partition) fn settle_journaled(&self) {
-        let Some(retained) = self.member.waiting.get() else {
+    pub(in crate::partition) fn settle_journaled(self) {
+        let Some(retained) = self.partition.member.waiting.get() else {
             return;
         };
-        let end = self.log.durable_end();
-        if self.member.durable.replace(end) < end {
-            self.directory().journaling.record_journaled();
+        let end = self.log().durable_end();
+        if self.partition.member.durable.replace(end) < end {
+            self.partition.directory().journaling.record_journaled();
             self.queue_if_journaled();
         }
-        self.settle();
-        if !self.log.awaits_journal() {
-            self.member.waiting.set(None);
-            self.context.dirty.release(retained);
-            self.write();
+        self.partition.settle();
+        if !self.log().awaits_journal() {
+            self.partition.member.waiting.set(None);
+            self.partition.context.dirty.release(retained);
+            self.partition.writer().write();
         }
     }
 
     /// Queues the log for destaging if it has journaled batches. A latched log is queued once it
     /// accepts writes again.
-    pub(crate) fn queue_if_journaled(&self) {
-        if self.needs_destaging() && !self.log.is_latched() && !self.member.is_queued.replace(true)
+    pub(crate) fn queue_if_journaled(self) {
+        if self.needs_destaging()
+            && !self.log().is_latched()
+            && !self.partition.member.is_queued.replace(true)
         {
-            self.member.queued_end.set(self.log.durable_end());
-            self.directory()
+            self.partition
+                .member
+                .queued_end
+                .set(self.log().durable_end());
+            self.partition
+                .directory()
                 .journaling
-                .queue_for_destaging(&self.weak_self);
+                .queue_for_destaging(&self.partition.weak_self);
         }
     }
 
     /// Marks the log as dequeued. Returns whether it still has batches to destage.
-    pub(super) fn mark_dequeued(&self) -> bool {
-        self.member.is_queued.set(false);
+    pub(super) fn mark_dequeued(self) -> bool {
+        self.partition.member.is_queued.set(false);
         self.needs_destaging()
     }
 
     /// Returns whether the journal holds batches that are not in the log's own files.
-    pub fn needs_destaging(&self) -> bool {
-        self.log.written_end() < self.log.durable_end()
+    pub(crate) fn needs_destaging(self) -> bool {
+        self.log().written_end() < self.log().durable_end()
     }
 
     /// Returns whether the log has written the batches for which it was queued for destaging.
-    pub(crate) fn is_destaged(&self) -> bool {
-        self.log.written_end() >= self.member.queued_end.get()
+    pub(crate) fn is_destaged(self) -> bool {
+        self.log().written_end() >= self.partition.member.queued_end.get()
     }
 
-    /// Like [`Partition::destage`], when the device has room for it.
-    pub(crate) async fn destage_in_turn(&self) {
+    /// Like [`JournalMember::destage`], when the device has room for it.
+    pub(crate) async fn destage_in_turn(self) {
         let operations = match self.is_new() {
             true => SEGMENT_CREATION_OPERATIONS,
             false => DURABLE_WRITE_OPERATIONS,
         };
-        let (directory, len) = (self.directory(), self.log.pending_bytes());
+        let (directory, len) = (self.partition.directory(), self.log().pending_bytes());
         let scheduler = directory.scheduler();
         let _permit = scheduler
             .admit_operations(IoClass::Destage, len, operations)
@@ -279,9 +296,16 @@ impl Partition {
     }
 
     /// Writes the log's journaled batches to its own files.
-    pub(crate) async fn destage(&self) {
-        self.write_to_log(None, self.log.write_accepted()).await;
-        self.write();
+    pub(crate) async fn destage(self) {
+        self.partition
+            .writer()
+            .write_to_log(None, self.log().write_accepted())
+            .await;
+        self.partition.writer().write();
         self.queue_if_journaled();
+    }
+
+    fn log(self) -> &'a PartitionLog {
+        &self.partition.log
     }
 }

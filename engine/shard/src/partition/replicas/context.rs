@@ -26,7 +26,7 @@ use crate::metrics::ShardMetrics;
 use crate::partition::companions::SharingLogs;
 use crate::partition::dirty::DirtyList;
 use crate::partition::problems::LogProblems;
-use crate::partition::{DelayValidator, OtherReplicas, Partition, RemoteTier};
+use crate::partition::{DelayValidator, OtherReplicas, Partition, RemoteTier, TopicRules};
 use crate::refused_sequences::RejectedSequences;
 
 /// Maximum unwritten bytes from a shard's catch-up streams, which is what a live write can find
@@ -96,6 +96,7 @@ pub struct ReplicaContext {
     /// The access to object stores, which the shard sets before it opens a partition.
     pub(crate) remote_tier: OnceCell<Rc<dyn RemoteTier>>,
     pub(crate) delay_validator: OnceCell<&'static dyn DelayValidator>,
+    pub(crate) topic_rules: OnceCell<TopicRules>,
     /// The shard's logs that are damaged, have failed or are out of space.
     pub problems: LogProblems,
     pub(crate) follower_waits: FollowerWaits,
@@ -135,6 +136,7 @@ impl ReplicaContext {
             dirty: Rc::default(),
             remote_tier: OnceCell::new(),
             delay_validator: OnceCell::new(),
+            topic_rules: OnceCell::new(),
             problems: LogProblems::default(),
             follower_waits: FollowerWaits::default(),
             has_follower_consumers: Cell::new(false),

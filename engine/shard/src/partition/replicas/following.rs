@@ -291,7 +291,7 @@ impl<I: Incoming> Reader<'_, I> {
             return Ok(());
         };
         match snapshot {
-            Ok(snapshot) => partition.restore(session, snapshot),
+            Ok(snapshot) => partition.sessions().restore(session, snapshot),
             Err(error) => {
                 millrace_log::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "rejected producer state from the leader");
                 reject(&partition, session, memory);
@@ -325,7 +325,7 @@ impl<I: Incoming> Reader<'_, I> {
             return Ok(());
         }
         match ReplicaRun::check(log, chunks) {
-            Ok(run) => partition.store(
+            Ok(run) => partition.sessions().store(
                 session,
                 run,
                 RunPermits { memory, catch_up },

@@ -145,7 +145,7 @@ impl Resignations {
         }
         if let Some(proposal) = partition
             .as_ref()
-            .and_then(|it| it.propose_successor(broker_epoch))
+            .and_then(|it| it.repair().propose_successor(broker_epoch))
         {
             self.proposals.add(&entry.partition, log, proposal);
             entry.at = millrace_runtime::now() + RETRY_INTERVAL;

@@ -277,7 +277,7 @@ impl FollowerStream {
         self.ready.borrow_mut().clear();
         let partitions = std::mem::take(&mut *self.partitions.borrow_mut());
         for partition in partitions.into_values().filter_map(|weak| weak.upgrade()) {
-            partition.stream_lost(self.follower, self);
+            partition.sessions().stream_lost(self.follower, self);
         }
     }
 
@@ -520,7 +520,7 @@ impl FollowerStream {
         session: SessionId,
     ) -> Option<(LeaderBody, Option<Bytes>)> {
         let partition = self.partitions.borrow().get(&log).and_then(Weak::upgrade);
-        match partition.filter(|it| it.is_serving(self.follower, self, session)) {
+        match partition.filter(|it| it.sessions().is_serving(self.follower, self, session)) {
             Some(partition) if partition.tier().has_remote_tier() => {
                 self.restart_tiered(partition, session);
                 None
@@ -585,7 +585,9 @@ impl FollowerStream {
     }
 
     fn is_current(self: &Rc<Self>, job: &Job) -> bool {
-        job.partition.is_serving(self.follower, self, job.session)
+        job.partition
+            .sessions()
+            .is_serving(self.follower, self, job.session)
     }
 
     fn fail(&self, job: &Job, error: &ReadError) {
@@ -598,7 +600,7 @@ impl FollowerStream {
                 code: error.code(),
             }));
         if matches!(error, ReadError::Damaged { .. }) {
-            job.partition.record_missing_copy(self.follower);
+            job.partition.repair().record_missing_copy(self.follower);
         }
     }
 }

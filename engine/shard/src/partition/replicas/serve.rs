@@ -214,6 +214,8 @@ impl<P: FindPartition> Reader<P> {
             self.stream.register(partition);
         }
         let message = follower_message(self.broker_epoch, record);
-        partition.handle_follower_message(self.from, &self.stream, message);
+        partition
+            .sessions()
+            .handle_follower_message(self.from, &self.stream, message);
     }
 }

@@ -86,7 +86,11 @@ impl FollowerStream {
                 (LeaderBody::refused(ErrorCode::KafkaStorageError), None)
             });
             let session = stream.tiers.restarts.borrow_mut().remove(&log);
-            let is_current = |it: &SessionId| partition.is_serving(stream.follower, &stream, *it);
+            let is_current = |it: &SessionId| {
+                partition
+                    .sessions()
+                    .is_serving(stream.follower, &stream, *it)
+            };
             if let Some(session) = session.filter(is_current) {
                 stream.queue(log, session, message);
             }

@@ -80,11 +80,11 @@ impl Partition {
                 );
             }
             Effect::Append => self.append_incoming(),
-            Effect::Truncate(to) => self.start_truncation(Truncation::Truncate(to)),
-            Effect::Reset(to) => self.start_truncation(Truncation::Reset(to)),
+            Effect::Truncate(to) => self.truncator().start(Truncation::Truncate(to)),
+            Effect::Reset(to) => self.truncator().start(Truncation::Reset(to)),
             Effect::SetLogStart(to) => {
                 self.set_cleanup_limits();
-                self.advance_start(to);
+                self.truncator().advance_start(to);
             }
         }
     }
@@ -111,7 +111,7 @@ impl Partition {
             }
         }
         self.report_ends();
-        self.write();
+        self.writer().write();
         self.record_deadline();
     }
 }

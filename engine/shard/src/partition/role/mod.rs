@@ -20,7 +20,11 @@ mod subscriptions;
 mod tiering;
 mod truncation;
 
+pub use comparison::Candidate;
 pub use recovery::BucketEnd;
+pub(super) use removal::Remover;
+pub(crate) use sessions::Sessions;
+pub use truncation::Truncator;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -141,15 +145,12 @@ impl Partition {
             if !self.role.awaits_comparison.get() {
                 replica.restore_high_watermark(self.restored_high_watermark());
             }
-            if self.shares_in_sync() {
+            if self.shared_isr().is_shared() {
                 replica.share_in_sync();
             }
         }
         if !self.is_only_replica() {
-            self.repair
-                .handover
-                .borrow_mut()
-                .update_brokers(&broker_statuses);
+            self.repair.update_brokers(&broker_statuses);
             self.input(Input::BrokerStatuses(broker_statuses));
         }
         self.handle_input(Input::Assigned(assignment));
@@ -161,17 +162,14 @@ impl Partition {
             // Wake the consumers that read from this follower.
             self.log.notify();
         }
-        self.repair_if_damaged();
+        self.repair().start_if_needed();
         self.watchers.notify_all(self.id);
     }
 
     /// Applies changed broker states.
     pub fn set_broker_statuses(&self, broker_statuses: &BTreeMap<BrokerId, BrokerStatus>) {
         if !self.is_only_replica() {
-            self.repair
-                .handover
-                .borrow_mut()
-                .update_brokers(broker_statuses);
+            self.repair.update_brokers(broker_statuses);
             self.handle_input(Input::BrokerStatuses(broker_statuses.clone()));
         }
     }
@@ -190,13 +188,13 @@ impl Partition {
         let has_led = self.role.assigned.is_leader()
             && self.log.leader_epochs().latest() == Some(self.leader_epoch());
         if (!has_led || self.is_only_replica()) && self.role.failed.replace(false) {
-            self.repair.handover.borrow_mut().finish();
+            self.repair.finish_handover();
             let ends = self.ends();
             self.role.reported_ends.set(ends);
             let view = LogView::new(ends, self.log.leader_epochs());
             self.handle_input(Input::Repaired(view));
             self.configure_log();
-        } else if self.awaits_new_epoch() {
+        } else if self.repair().awaits_new_epoch() {
             (self.context.withdraw)(self.id);
         }
     }
@@ -215,8 +213,8 @@ impl Partition {
 
     /// Reports a log failure or changed end offsets to the state machine.
     fn observe(&self) {
-        let failed =
-            matches!(self.log.latch_reason(), Some(Latch::Failed(_))) || self.must_resign();
+        let failed = matches!(self.log.latch_reason(), Some(Latch::Failed(_)))
+            || self.repair().must_resign();
         // Report the failure first, because it may have lowered the end offsets. A sole replica
         // does not report it: its data is still readable, and no other replica could lead.
         if failed && !self.is_only_replica() && !self.role.failed.replace(true) {
@@ -238,7 +236,7 @@ impl Partition {
         let Some(mut effects) = role.inputs.push(input) else {
             return;
         };
-        let was_waiting = self.is_new_companion() && self.awaits_subscription();
+        let was_waiting = self.shared_isr().is_new_companion() && self.awaits_subscription();
         let now = self.now();
         while let Some(input) = role.inputs.pop() {
             if let Some(replica) = role.replica.borrow_mut().as_mut() {
@@ -251,8 +249,8 @@ impl Partition {
         }
         role.inputs.finish(effects);
         self.schedule_wake();
-        if self.shares_in_sync() {
-            self.expand_shared_in_sync();
+        if self.shared_isr().is_shared() {
+            self.shared_isr().expand();
             if was_waiting && !self.awaits_subscription() {
                 self.log.notify();
             }
@@ -342,7 +340,7 @@ impl Partition {
         });
         let leader = replica.as_ref().and_then(Replica::as_leader);
         let slowest = leader.and_then(Leader::slowest_end);
-        let cursor = self.cursor_retention_start(high_watermark);
+        let cursor = self.delays().cursor_retention_start(high_watermark);
         self.log.evict_below(high_watermark.min(cursor));
         self.log
             .retain_tombstones_from(slowest.map_or(cursor, |end| end.min(cursor)));

@@ -12,10 +12,16 @@ use millrace_storage::ReplicaRun;
 use crate::partition::Partition;
 use crate::partition::replicas::{FollowerStream, RunPermits, Snapshot};
 
-impl Partition {
+/// The replication sessions, as leader and as follower.
+#[derive(Clone, Copy)]
+pub(crate) struct Sessions<'a> {
+    pub(in crate::partition) partition: &'a Partition,
+}
+
+impl Sessions<'_> {
     /// Handles a message from a follower's stream.
     pub(crate) fn handle_follower_message(
-        &self,
+        self,
         from: BrokerId,
         stream: &Rc<FollowerStream>,
         message: FollowerMessage,
@@ -24,63 +30,80 @@ impl Partition {
             session, position, ..
         } = message
         else {
-            let deliver = || self.handle_input(Input::FromFollower { from, message });
-            return self.context.follower_waits.attribute(from, deliver);
+            let deliver = || {
+                self.partition
+                    .handle_input(Input::FromFollower { from, message })
+            };
+            return self
+                .partition
+                .context
+                .follower_waits
+                .attribute(from, deliver);
         };
-        if !self.role.subscriptions.subscribe(from, session, stream) {
+        if !self
+            .partition
+            .role
+            .subscriptions
+            .subscribe(from, session, stream)
+        {
             return;
         }
-        let compacted_end = match self.role.assigned.is_complete(from) {
+        let compacted_end = match self.partition.role.assigned.is_complete(from) {
             true => Offset::ZERO,
-            false => self.log.compacted_end(),
+            false => self.partition.log.compacted_end(),
         };
-        self.input(Input::Leader(LeaderInput::CompactedEnd(compacted_end)));
-        if self.tier().needs_restart(from, position) {
-            self.input(Input::Leader(LeaderInput::Restart(from, session)));
+        self.partition
+            .input(Input::Leader(LeaderInput::CompactedEnd(compacted_end)));
+        if self.partition.tier().needs_restart(from, position) {
+            self.partition
+                .input(Input::Leader(LeaderInput::Restart(from, session)));
         }
-        self.handle_input(Input::FromFollower { from, message });
-        self.tier().send_state(from, session, stream);
-        self.set_cleanup_limits();
+        self.partition
+            .handle_input(Input::FromFollower { from, message });
+        self.partition.tier().send_state(from, session, stream);
+        self.partition.set_cleanup_limits();
     }
 
     /// Ends all replication sessions of a closed partition, as leader and as follower.
-    pub(in crate::partition) fn end_sessions(&self) {
-        self.watchers.notify_all(self.id);
-        self.role.subscriptions.clear();
-        if let Some(replica) = self.role.replica.borrow().as_ref() {
-            self.context.forget(self.id, replica.session());
+    pub(in crate::partition) fn end_all(self) {
+        self.partition.watchers.notify_all(self.partition.id);
+        self.partition.role.subscriptions.clear();
+        if let Some(replica) = self.partition.role.replica.borrow().as_ref() {
+            self.partition
+                .context
+                .forget(self.partition.id, replica.session());
         }
     }
 
     /// Returns whether this stream should still send frames for this session of a follower.
-    pub fn is_serving(
-        &self,
+    pub(crate) fn is_serving(
+        self,
         from: BrokerId,
         stream: &Rc<FollowerStream>,
         session: SessionId,
     ) -> bool {
-        let current = self.role.subscriptions.stream(from, session);
-        self.is_leader()
-            && self.closed.raised().is_none()
+        let current = self.partition.role.subscriptions.stream(from, session);
+        self.partition.is_leader()
+            && self.partition.closed.raised().is_none()
             && current.is_some_and(|it| Rc::ptr_eq(&it, stream))
     }
 
     /// Handles the end of a follower's stream.
-    pub(crate) fn stream_lost(&self, from: BrokerId, stream: &Rc<FollowerStream>) {
-        if let Some(session) = self.role.subscriptions.remove(from, stream) {
+    pub(crate) fn stream_lost(self, from: BrokerId, stream: &Rc<FollowerStream>) {
+        if let Some(session) = self.partition.role.subscriptions.remove(from, stream) {
             let code = ErrorCode::RequestTimedOut;
             let failed = LeaderInput::SendingFailed {
                 to: from,
                 session,
                 code,
             };
-            self.handle_input(Input::Leader(failed));
+            self.partition.handle_input(Input::Leader(failed));
         }
     }
 
     /// Handles frames received from the leader in a session.
     pub(crate) fn store(
-        &self,
+        self,
         session: SessionId,
         run: ReplicaRun,
         permits: RunPermits,
@@ -94,18 +117,20 @@ impl Partition {
         };
         let message = LeaderMessage::Frames(header);
         let input = Input::Follower(FollowerInput::Message { session, message });
-        self.role
+        self.partition
+            .role
             .follower
-            .with_frames(run, permits, || self.handle_input(input));
+            .with_frames(run, permits, || self.partition.handle_input(input));
     }
 
     /// Handles the leader's request to restart the log from a snapshot.
-    pub(crate) fn restore(&self, session: SessionId, snapshot: Snapshot) {
+    pub(crate) fn restore(self, session: SessionId, snapshot: Snapshot) {
         let log_start = snapshot.offset();
         let message = LeaderMessage::OutOfRange { log_start };
         let input = Input::Follower(FollowerInput::Message { session, message });
-        self.role
+        self.partition
+            .role
             .follower
-            .with_snapshot(snapshot, || self.handle_input(input));
+            .with_snapshot(snapshot, || self.partition.handle_input(input));
     }
 }

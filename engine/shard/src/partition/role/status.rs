@@ -42,8 +42,8 @@ impl Partition {
             }
         };
         or(started, sleep(LEADERSHIP_TIMEOUT)).await;
-        if self.is_new_companion() {
-            Box::pin(self.followers_subscribed()).await;
+        if self.shared_isr().is_new_companion() {
+            Box::pin(self.shared_isr().followers_subscribed()).await;
         }
     }
 
@@ -133,7 +133,7 @@ impl Partition {
         match replica.as_ref().and_then(Replica::as_leader) {
             Some(leader) => leader.visible_end(),
             // A restarted replica begins with the lowest possible high watermark.
-            None if self.awaits_comparison() => None,
+            None if self.candidate().awaits_comparison() => None,
             None => Some(self.role.high_watermark.get()),
         }
     }

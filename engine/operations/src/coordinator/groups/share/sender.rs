@@ -51,7 +51,7 @@ async fn send_round(
 ) -> Result<(), Rejection> {
     let required = topics(&pending)
         .into_iter()
-        .map(|topic| shard.require_share_state(topic));
+        .map(|topic| shard.companions().require_share_state(topic));
     let mut results = join::all(required, MAX_MESSAGES).await;
     let messages = by_leader(shard, pending, |change| change.log).into_iter();
     let sent = messages.map(|(leader, pending)| send(shard, changes, leader, pending));

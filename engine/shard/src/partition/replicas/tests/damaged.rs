@@ -58,7 +58,7 @@ async fn await_rejoin(world: &World) {
             // A broker that is not the leader rejects the batch.
             let broker = world.broker(n);
             let _ = broker.produce((outcomes, slot * 2 + n as u64), Acks::Leader, "one");
-            if broker.partition.awaits_withdrawal() {
+            if broker.partition.repair().awaits_withdrawal() {
                 world.withdraw(&broker);
             }
         }
@@ -236,7 +236,7 @@ pub(super) async fn damage_and_recover(world: &World, n: usize) {
     let last = Offset(world.broker(n).end() - 10);
     partition.log().truncate(last).await.unwrap_err();
     assert!(partition.is_damaged());
-    partition.repair_if_damaged();
+    partition.repair().start_if_needed();
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn a_replica_needed_for_min_isr_withdraws_before_truncation() {
         let (world, leader) = filled(2, 2).await;
         damage(&world, 1).await;
         until("the leader requests its withdrawal", || {
-            leader.partition.awaits_withdrawal()
+            leader.partition.repair().awaits_withdrawal()
         })
         .await;
         world.isolate(2);
@@ -272,7 +272,7 @@ fn a_replica_needed_for_min_isr_withdraws_before_truncation() {
             leader.partition.is_leader()
         })
         .await;
-        assert!(!leader.partition.awaits_withdrawal());
+        assert!(!leader.partition.repair().awaits_withdrawal());
         assert_eq!(leader.end(), BATCHES * 10);
         world.reconnect(2);
         await_rejoin(&world).await;

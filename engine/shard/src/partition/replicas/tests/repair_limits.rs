@@ -81,7 +81,10 @@ fn checks_queue_for_each_leader_and_end_when_it_changes() {
             for _ in 0..50 {
                 let (partition, cancelled) = (Rc::clone(&broker.partition), Rc::clone(&cancelled));
                 let check = async move {
-                    let copy = partition.check_leader_copy(Offset::ZERO, &|| true).await;
+                    let copy = partition
+                        .leader_check()
+                        .check_copy(Offset::ZERO, &|| true)
+                        .await;
                     cancelled.update(|it| it + u32::from(matches!(copy, Ok(None))));
                 };
                 spawn(Class::CatchUp, check).detach();
@@ -132,7 +135,7 @@ fn a_replica_that_may_be_of_an_earlier_release_is_awaited_like_an_offline_one() 
         HungLeader::attach(&broker);
         for (level, sources) in [(MIRRORS - 1, 0), (MIRRORS, 1)] {
             world.level.set(level);
-            assert_eq!(broker.partition.online_sources().len(), sources);
+            assert_eq!(broker.partition.repair().online_sources().len(), sources);
         }
     });
 }

@@ -398,7 +398,7 @@ fn a_batch_that_maintenance_writes_is_acknowledged_before_maintenance_ends() {
                 .await;
             std::future::pending().await
         };
-        let maintaining = leader.partition.settle_during(slow_maintenance);
+        let maintaining = leader.partition.writer().settle_during(slow_maintenance);
         futures_lite::future::or(maintaining, commit(1)).await;
         assert_eq!(outcomes.of(1), Some(ErrorCode::None));
     });
