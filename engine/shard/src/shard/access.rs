@@ -223,17 +223,11 @@ impl SharedRules {
     }
 }
 
-impl Shard {
-    /// Returns the login requirement and the ACLs.
-    pub fn access(&self) -> &Access {
-        &self.access
-    }
-
-    /// Applies changes of users, ACLs and the configuration.
-    pub(super) fn apply_access_changes(&self) {
-        self.access
-            .recompute(&self.metadata.cluster(), &self.config());
-    }
+/// Applies changes of users, ACLs and the configuration.
+pub(super) fn apply_changes(shard: &Shard) {
+    shard
+        .access
+        .recompute(&shard.metadata.cluster(), &shard.config());
 }
 
 /// Returns whether a change affects users or ACLs.

@@ -11,6 +11,7 @@ use millrace_storage::Storage;
 use millrace_storage::disk::ShardDisk;
 
 use super::Shard;
+use super::rounds;
 use crate::clock::BrokerClock;
 use crate::metrics::{Counter, Gauge};
 use crate::tasks;
@@ -93,7 +94,7 @@ async fn announce_steps(shard: Rc<Shard>) {
         let review = async |shard: Rc<Shard>| {
             shard.clock.notify_changed();
             // A round can wait for a disk, and must not delay the next step.
-            tasks::background(async move { shard.clock_advanced().await });
+            tasks::background(async move { rounds::review_deadlines(&shard).await });
         };
         shard.on_all(review).await;
     }

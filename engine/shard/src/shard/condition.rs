@@ -96,7 +96,7 @@ async fn broadcast(shard: &Rc<Shard>) {
         for other in shard.all_shards() {
             let sender = Rc::clone(shard);
             shard.spawn(async move {
-                let apply = async move |shard: Rc<Shard>| shard.set_condition(condition);
+                let apply = async move |shard: Rc<Shard>| set_condition(&shard, condition);
                 // A shard that has ended serves no clients.
                 let _ = sender.on(other, apply).await;
             });
@@ -138,15 +138,15 @@ impl Shard {
     pub fn condition(&self) -> Condition {
         self.membership.condition()
     }
+}
 
-    fn set_condition(&self, mut condition: Condition) {
-        if is_planted(Planted::OutdatedBrokerServes) {
-            condition.outdated = None;
-        }
-        if self.membership.set_condition(condition) {
-            for service in self.services.iter() {
-                service.disconnect_clients();
-            }
+fn set_condition(shard: &Shard, mut condition: Condition) {
+    if is_planted(Planted::OutdatedBrokerServes) {
+        condition.outdated = None;
+    }
+    if shard.membership.set_condition(condition) {
+        for service in shard.services.iter() {
+            service.disconnect_clients();
         }
     }
 }

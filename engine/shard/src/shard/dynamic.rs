@@ -20,6 +20,8 @@ use millrace_replication::cluster::{Cluster, NamedOwner, VoterSettings};
 use millrace_replication::{Override, Rejection};
 
 use super::Shard;
+use super::access;
+use super::quotas;
 use crate::notice::{Notified, Notify};
 use crate::partition::replicas::{ReplicationRates, Throttle};
 
@@ -60,11 +62,11 @@ impl Shard {
         self.config.current.replace(Rc::new(config));
         self.config.changed.notify();
         let config = self.config();
-        self.apply_access_changes();
+        access::apply_changes(self);
         self.apply_settings(None);
-        self.limit_connections();
-        self.reload_quotas();
-        self.apply_producer_expiration();
+        limit_connections(self);
+        quotas::reload(self);
+        apply_producer_expiration(self);
         let hold = self.config().clock_step_hold.0;
         self.clock.with(|clock| clock.set_hold(hold));
         self.cordons().apply();
@@ -84,22 +86,22 @@ impl Shard {
         overridden.retain(|name| broker_setting(&cluster, self.broker(), name).is_some());
         overridden
     }
+}
 
-    /// Applies `producer.id.expiration.ms`, which may also be set for this broker or for all while the cluster runs.
-    pub(super) fn apply_producer_expiration(&self) {
-        let cluster = self.metadata.cluster();
-        let dynamic = broker_setting(&cluster, self.broker(), "producer.id.expiration.ms");
-        let configured = self.config().producer_id_expiration.0.as_millis();
-        let configured = i64::try_from(configured).unwrap_or(i64::MAX);
-        let ms = dynamic.and_then(|ms| ms.parse().ok()).unwrap_or(configured);
-        self.directories().storage().set_producer_expiration_ms(ms);
-    }
+/// Applies `producer.id.expiration.ms`, which may also be set for this broker or for all while the cluster runs.
+pub(super) fn apply_producer_expiration(shard: &Shard) {
+    let cluster = shard.metadata.cluster();
+    let dynamic = broker_setting(&cluster, shard.broker(), "producer.id.expiration.ms");
+    let configured = shard.config().producer_id_expiration.0.as_millis();
+    let configured = i64::try_from(configured).unwrap_or(i64::MAX);
+    let ms = dynamic.and_then(|ms| ms.parse().ok()).unwrap_or(configured);
+    shard.directories().storage().set_producer_expiration_ms(ms);
+}
 
-    /// Applies the limit on native connections. Kafka connections are checked against the current
-    /// limit when they are accepted.
-    pub(super) fn limit_connections(&self) {
-        self.endpoints.limit_connections(self.connections_limit());
-    }
+/// Applies the limit on native connections. Kafka connections are checked against the current
+/// limit when they are accepted.
+pub(super) fn limit_connections(shard: &Shard) {
+    shard.endpoints.limit_connections(shard.connections_limit());
 }
 
 /// Applies the configured limit on follower catch-up.

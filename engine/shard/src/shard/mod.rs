@@ -390,4 +390,14 @@ impl Shard {
             .upgrade()
             .expect("a borrowed shard has an owner")
     }
+
+    /// Returns the login requirement and the ACLs.
+    pub fn access(&self) -> &Access {
+        &self.access
+    }
+
+    /// Returns the client quotas.
+    pub fn quotas(&self) -> &ShardQuotas {
+        &self.quotas
+    }
 }

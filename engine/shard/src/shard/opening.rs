@@ -13,9 +13,9 @@ use millrace_replication::cluster::{Changed, ClusterTopic, DiskFault, NamedKind}
 use millrace_runtime::sleep;
 use millrace_storage::{OpenError, RecoveryReport, ReplicaCount};
 
-use super::access::affects_access;
+use super::access::{self, affects_access};
 use super::partitions::{Lookup, RETRY_AFTER};
-use super::quotas::affects_quotas;
+use super::quotas::{self, affects_quotas};
 use super::storage_services::StoreHead;
 use super::{Shard, dynamic, high_watermarks, in_sync_changes, partition_count};
 use crate::budget::Permit;
@@ -141,8 +141,8 @@ impl Shard {
                 Changed::NamedConfigs(owner) => match owner.kind {
                     NamedKind::Broker => {
                         self.apply_settings(None);
-                        self.limit_connections();
-                        self.apply_producer_expiration();
+                        dynamic::limit_connections(self);
+                        dynamic::apply_producer_expiration(self);
                     }
                     NamedKind::Group | NamedKind::ClientMetrics => {}
                 },
@@ -165,10 +165,10 @@ impl Shard {
             self.deleted_logs().remove_unless_restored(deleted);
         }
         if published.changes.iter().any(affects_access) {
-            self.apply_access_changes();
+            access::apply_changes(self);
         }
         if published.changes.iter().any(affects_quotas) {
-            self.reload_quotas();
+            quotas::reload(self);
         }
         for service in self.services.iter() {
             service.cluster_changed(self, &published.changes);

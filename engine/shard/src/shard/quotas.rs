@@ -300,17 +300,10 @@ impl ShardQuotas {
     }
 }
 
-impl Shard {
-    /// Returns the client quotas.
-    pub fn quotas(&self) -> &ShardQuotas {
-        &self.quotas
-    }
-
-    /// Reloads the quotas from the current metadata and configuration.
-    pub(super) fn reload_quotas(&self) {
-        self.quotas.bursts.set(self.config().quota_bursts());
-        self.quotas.reload(&self.metadata.cluster());
-    }
+/// Reloads the quotas from the current metadata and configuration.
+pub(super) fn reload(shard: &Shard) {
+    shard.quotas.bursts.set(shard.config().quota_bursts());
+    shard.quotas.reload(&shard.metadata.cluster());
 }
 
 /// Returns whether a change affects quotas.

@@ -88,7 +88,7 @@ impl ShardRegistry {
             let work = Message::Work(Box::new(move |shard: &Rc<Shard>| {
                 let task_shard = Rc::clone(shard);
                 shard.spawn(async move {
-                    task_shard.clock_advanced().await;
+                    review_deadlines(&task_shard).await;
                     to.send(());
                 });
             }));
@@ -104,12 +104,10 @@ impl ShardRegistry {
     }
 }
 
-impl Shard {
-    /// Reviews all deadlines after the clock has been advanced or has stepped.
-    pub(super) async fn clock_advanced(&self) {
-        for service in self.services().iter() {
-            service.clock_advanced();
-        }
-        self.maintenance.run_round().await;
+/// Reviews all deadlines after the clock has been advanced or has stepped.
+pub(super) async fn review_deadlines(shard: &Shard) {
+    for service in shard.services().iter() {
+        service.clock_advanced();
     }
+    shard.maintenance.run_round().await;
 }
