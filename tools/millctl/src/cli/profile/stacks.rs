@@ -61,6 +61,7 @@ impl Stacks {
         // Older brokers append the number of the executor to a shard's name.
         let thread = thread
             .rsplit_once('-')
+            .filter(|(_, executor)| executor.parse::<u32>().is_ok())
             .map(|(name, _)| name)
             .filter(|name| name.starts_with("shard-"))
             .unwrap_or(thread);
@@ -161,6 +162,12 @@ mod tests {
 
     fn parse(script: &str) -> Stacks {
         Stacks::parse(script.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_worker_does_not_count_as_its_shard() {
+        let stacks = parse(&format!("shard-0-io \n{RUST}"));
+        assert_eq!(stacks.folded(), "shard-0-io;log::append 1\n");
     }
 
     #[test]
