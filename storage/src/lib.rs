@@ -32,6 +32,7 @@ pub mod micro;
 mod origin;
 pub mod planted;
 mod position;
+mod prefetch;
 mod producers;
 pub mod read_only;
 mod recovery;
@@ -75,6 +76,7 @@ pub use lost_file::LostRange;
 pub use millrace_model::EpochStart;
 pub use origin::{FileKind, MisplacedFile};
 pub use position::Position;
+pub use prefetch::prefetch;
 pub use producers::{
     ActiveProducer, Guard, MarkerError, ProducerBatch, ProducerSnapshot, REMEMBERED_BATCHES,
     SequenceError, Verification, is_after,

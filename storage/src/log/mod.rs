@@ -335,6 +335,12 @@ impl<D: Disk> Log<D> {
         self.state().written_end()
     }
 
+    /// Starts loading the log's state into the processor's cache.
+    #[inline]
+    pub fn prefetch(&self) {
+        crate::prefetch(&*self.shared);
+    }
+
     /// Resolves when [`Log::ack_end`], [`Log::written_end`], [`Log::readable_end`],
     /// [`Log::log_start`] or [`Log::latch_reason`] has changed since this call. May resolve without a
     /// change.

@@ -136,7 +136,7 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
     let Some(append) = queue_behind_producer(shard, append) else {
         return;
     };
-    let deferred = match shard.open_partition(log) {
+    let deferred = match shard.open_partition(log).inspect(|it| it.prefetch()) {
         Some(partition) if !partition.is_leader() && is_becoming_leader(shard, &partition) => {
             Some(append)
         }

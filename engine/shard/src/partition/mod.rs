@@ -296,6 +296,13 @@ impl Partition {
         partition
     }
 
+    /// Starts loading what an append uses into the processor's cache.
+    #[inline]
+    pub fn prefetch(&self) {
+        millrace_storage::prefetch(self);
+        self.log.prefetch();
+    }
+
     pub fn id(&self) -> LogId {
         self.id
     }

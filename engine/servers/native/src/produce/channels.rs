@@ -21,6 +21,7 @@ use millrace_shard::lane::{Lane, LaneSlot, Outcome, Settle};
 use millrace_shard::metrics::Gauge;
 use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::shard::Shard;
+use millrace_storage::prefetch;
 use millrace_wire::{
     Acks, ChannelId, ChannelRecord, ChannelsOpened, ChunkQueue, ProduceChannelsOpen, StreamKind,
 };
@@ -214,6 +215,7 @@ impl Stream<'_> {
     ) -> Result<Option<(Rc<Channel<Producer>>, Arrival)>, AbortReason> {
         receiver.quota.wait_for_quota().await;
         if let Some(channel) = self.channels.get(id) {
+            channel.state.prefetch();
             let header = match len >= FRAME_HEADER_LEN {
                 true => receiver.reader.header(channel.log).await?,
                 false => None,
@@ -372,6 +374,17 @@ fn close(channel: &Channel<Producer>) {
     channel.state.is_closing.set(true);
     if !channel.state.is_busy.get() {
         channel.ended.raise(ErrorCode::None);
+    }
+}
+
+impl Producer {
+    /// Starts loading what the channel's next frame uses into the processor's cache.
+    fn prefetch(&self) {
+        prefetch(self);
+        prefetch(&*self.acks);
+        if let Some((Destination::Local(partition), _)) = self.target.get() {
+            partition.prefetch();
+        }
     }
 }
 
