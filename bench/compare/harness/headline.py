@@ -25,8 +25,9 @@ ROWS = (
 
 
 def _steps(measured: Measurements, config: str) -> dict[int, dict[str, float]]:
-    """Returns the medians at each rate that most runs have tried, up to the first that most have not reached."""
-    runs, steps = ([run["figures"]["steps"] for run in measured.series.get(("curve", config), []) if "figures" in run], {})
+    """Returns the medians at each rate that most runs have tried, up to the first that most have not reached. A failed run tries none."""
+    runs = [run["figures"]["steps"] if "figures" in run else {} for run in measured.series.get(("curve", config), [])]
+    steps = {}
     for rate in sorted({int(rate) for run in runs for rate in run}):
         tried = [run[str(rate)] for run in runs if str(rate) in run]
         if 2 * len(tried) <= len(runs):
@@ -54,8 +55,11 @@ def blocks(setup: Setup, measured: Measurements) -> dict[str, str]:
     rows = ([title, *(cell(load, config, template) for config in NAMES)] for title, load, template in ROWS)
     method = f"""Figures are medians of {ROUNDS} alternating runs of the {setup["build"]} at `{setup["commit"]}`, \
 on {setup["cores"]} cores ({setup["cpu"]}) that the brokers share with the load, with at most {measured.steal()[0]:.1%} median steal time."""
-    headline = f"""**Performance** compared with Apache Kafka {setup["kafka"]}, which by default does not wait for the disk.
+    failed = [name for config, name in NAMES.items() if any("error" in run for run in measured.series.get(("curve", config), []))]
+    caveats = "".join(f"\nSome runs of the chart failed for {name}." for name in failed)
+    headline = f"""**Performance** compared with Apache Kafka {setup["kafka"]}, which by default does not wait for the disk ([method and all results](bench/RESULTS.md)).
 {method}
+Only QUIC is encrypted here, and the chart's latencies include a linger time of 1 ms.{caveats}
 
 ![The p99 of acknowledgements against the rate of keyed records, for Millrace and Kafka]({CHART})
 
@@ -63,6 +67,8 @@ on {setup["cores"]} cores ({setup["cpu"]}) that the brokers share with the load,
     steps = [["broker", "offered records/s", "reached", "p50, ms", "p99, ms", "broker CPU, µs per record"]]
     for config, name in NAMES.items():
         label = measured.with_remarks(name, "curve", config)
+        if ("curve", config) in measured.series and not _steps(measured, config):
+            steps.append([label, "failed", "", "", "", ""])
         for index, (rate, step) in enumerate(_steps(measured, config).items()):
             figures = (step["records_s"], step["ack_p50_us"] / 1000, step["ack_p99_us"] / 1000, step["cpu_us_per_record"])
             steps.append(["" if index else label, f"{rate:,}", *map(number, figures)])

@@ -235,6 +235,9 @@ def curve(broker: Any, options: Any, sizes: Sizes) -> Figures:
     times = ("--duration", sizes.seconds, "--warm-up", sizes.warm_seconds)
     for rate in CURVE_RATES[: 2 if options.quick else None]:
         report = _suite(broker, options, "keyed", *topic, *times, "--rate", rate, partitions=None)
+        if not report["ack_latency"] or not report["broker_cpu_seconds_per_gb"]:
+            # Nothing completed, so the step has no figures.
+            break
         figures = _of_bench(report) | {"cpu_us_per_record": report["broker_cpu_seconds_per_gb"] * SIZE / 1000}
         steps[str(rate)] = {name: figures[name] for name in ("records_s", "ack_p50_us", "ack_p99_us", "cpu_us_per_record", "is_saturated")}
         if figures["is_saturated"]:
