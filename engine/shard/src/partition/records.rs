@@ -290,7 +290,8 @@ impl Validator<'_> {
         let mut requirements = TopicRequirements::from_settings(&self.partition.log.settings());
         requirements.needs_key |= self.partition.delays().needs_key();
         if requirements.max_delay_ms > 0 {
-            requirements.delay_validator = self.partition.context.delay_validator.get().copied();
+            let validator = self.partition.context.delay_validator.get();
+            requirements.delay_validator = Some(*validator.expect("the shard has its services"));
         }
         requirements
     }
