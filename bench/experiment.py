@@ -144,6 +144,7 @@ def is_sustained(report: Report) -> bool:
 def parser(description: str | None, names: Collection[str], programs: str = "target/release") -> argparse.ArgumentParser:
     result = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     result.add_argument("names", nargs="*", metavar="NAME", help=f"of these, by default all: {', '.join(names)}")
+    result.add_argument("--only", type=lambda text: text.split(","), default=[], metavar="NAME,...", help="the same as these names")
     result.add_argument("--bin", type=pathlib.Path, default=ROOT / programs, help=f"directory of the programs (default: {programs})")
     result.add_argument("--dir", type=pathlib.Path, help="a directory on the disk to measure (default: the temporary directory)")
     result.add_argument("--out", type=pathlib.Path, help="write charts to this directory, and leave docs unchanged")
@@ -153,7 +154,7 @@ def parser(description: str | None, names: Collection[str], programs: str = "tar
 def main(command_line: argparse.ArgumentParser, names: Collection[str], run: Callable[[str, argparse.Namespace], bool]) -> None:
     """Calls `run` for each selected name. Exits with 1 if one could not be measured, or returned False for an unexpected result."""
     options, failed = command_line.parse_args(), False
-    options.bin = options.bin.resolve()
+    options.bin, options.names = options.bin.resolve(), options.names + options.only
     if unknown := set(options.names) - set(names):
         command_line.error(f"unknown name: {', '.join(sorted(unknown))}")
     if getattr(options, "seconds", 1) <= 0:
