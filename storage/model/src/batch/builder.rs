@@ -134,9 +134,10 @@ impl BatchBuilder {
         }
         let out = &mut self.buffer;
         if out.is_empty() {
-            let capacity = (FRAME_HEADER_LEN + len).max(self.taken_len) + FRAME_ALIGN;
+            let capacity = (FRAME_HEADER_LEN + len + FRAME_ALIGN).max(self.taken_len);
             if !out.try_reclaim(capacity) {
-                *out = BytesMut::with_capacity(capacity);
+                // The margin lets a slightly longer batch use the buffer too.
+                *out = BytesMut::with_capacity(capacity + capacity / 8);
             }
             out.put_bytes(0, RECORDS_AT);
         }
