@@ -47,7 +47,10 @@ fn idle_brokers_are_silent_and_suspect_no_peer() {
     let before = logs();
     std::thread::sleep(Duration::from_secs(seconds));
     for (before, after) in before.iter().zip(logs()) {
-        assert_eq!(after.strip_prefix(before.as_str()), Some(""));
+        // A broker rightly reports that the hypervisor has stopped it.
+        let added = after[before.len()..].lines();
+        let added: Vec<_> = added.filter(|it| !it.contains("cause=\"steal\"")).collect();
+        assert_eq!(added, [""; 0]);
     }
     assert!(is_cluster_complete());
 }
