@@ -67,6 +67,7 @@ install_tools() {
 
 part_tests() {
     step 'tests' env MILLRACE_REPLICA_HISTORIES=2000 cargo test --locked --workspace --no-fail-fast
+    step 'long simulations' cargo test --locked --workspace --test simulators -- --ignored --skip planted_broker_faults::
 }
 
 simulator_symbols() { nm "$1" | awk '/16millrace_runtime9simulated/ {count++} END {print count + 0}'; }
@@ -223,12 +224,12 @@ build_simulator() {
 part_simulation() {
     local simulator=target/release/millrace-sim
     # Planted faults exist only in debug builds.
-    step 'tests that take many histories' cargo test --locked --workspace --test simulators -- --ignored
+    step 'tests that take many histories' cargo test --locked --workspace --test simulators -- --ignored planted_broker_faults::
     step 'build of the simulator' build_simulator
     step 'costs at all sizes' env MILLRACE_SWEEP=10000 cargo test "${optimized_simulator[@]}" sweep::
     step 'logs, 3,000 histories' "$simulator" --histories 3000
-    step 'brokers, 50 histories of each load' env MILLRACE_BROKER_HISTORIES=50 cargo test "${optimized_simulator[@]}" broker_simulator::
-    step 'damage, every cell' env MILLRACE_DAMAGE_STEP=1 cargo test "${optimized_simulator[@]}" damage::
+    step 'brokers, 50 histories of each load' env MILLRACE_BROKER_HISTORIES=50 cargo test "${optimized_simulator[@]}" broker_simulator:: -- --include-ignored
+    step 'damage, every cell' env MILLRACE_DAMAGE_STEP=1 cargo test "${optimized_simulator[@]}" damage:: -- --include-ignored
     step 'damage, 10,000 histories' "$simulator" damage --histories 10000
     step 'mirrors, 10,000 histories' env MILLRACE_MIRROR_HISTORIES=10000 cargo test "${optimized_simulator[@]}" mirror::histories
 }

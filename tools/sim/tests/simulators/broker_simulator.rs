@@ -21,6 +21,7 @@ fn every_history_keeps_the_invariants_and_recovers() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn transactions_are_atomic() {
     // The number of commits varies widely with a history's faults.
     let count = 4 * histories();
@@ -29,6 +30,7 @@ fn transactions_are_atomic() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn invariants_hold_during_administrative_changes() {
     // Product changes alter the histories, so further seeds run until both changes have occurred.
     let mut missing = vec![Fault::Reassignment, Fault::Decommission];
@@ -46,6 +48,7 @@ fn invariants_hold_during_administrative_changes() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn one_faulty_broker_does_not_stall_producers() {
     // Each kind of fault once.
     let total = run_many(Load::Stalls, 0, 9);
@@ -77,12 +80,14 @@ fn queues_and_delays_survive_faults() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn a_tiered_topic_reads_like_a_local_one() {
     let total = run_many(Load::Tiering, 0, histories());
     assert!(total.sum.faults.count(Fault::FaultyBucket) > 0, "{total}");
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn the_same_seed_gives_the_same_history() {
     let histories = [(Load::Records, 7), (Load::Cluster, 9), (Load::Tiering, 4)];
     let hashes = histories.map(|(load, seed)| {
@@ -95,6 +100,7 @@ fn the_same_seed_gives_the_same_history() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn shards_that_share_journals_survive_faults() {
     for seed in 1_000..1_000 + histories() {
         for load in [Load::Records, Load::Stalls] {
@@ -104,6 +110,7 @@ fn shards_that_share_journals_survive_faults() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn brokers_with_unequal_core_counts_survive_faults() {
     for seed in 1_500..1_500 + histories() {
         brokers::run_history(Load::Records, seed).unwrap_or_else(|failure| panic!("{failure}"));

@@ -7,6 +7,7 @@ const YEAR: i64 = 365 * 86_400;
 
 /// Runs a fixed sample of the table, or every `MILLRACE_CLOCK_STEP`th case.
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn young_data_survives_a_step_and_old_data_expires() {
     let step = std::env::var("MILLRACE_CLOCK_STEP").map_or(13, |it| it.parse().unwrap());
     for (seed, case) in (0..).zip(Case::all()).step_by(step) {

@@ -28,6 +28,7 @@ fn measure(load: KeyedLoad) -> DeviceUse {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn journal_writes_and_latency_are_level_from_2_to_64_shards() {
     let [two, larger @ ..] = [2, 8, 64].map(|shards| {
         measure(KeyedLoad {
@@ -47,6 +48,7 @@ fn journal_writes_and_latency_are_level_from_2_to_64_shards() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 #[allow(clippy::print_stdout, reason = "the docs quote this figure")]
 fn the_journals_of_64_shards_keep_a_fast_device_busy() {
     const DEVICE_RATE: u32 = 3_000_000_000;
@@ -76,12 +78,14 @@ fn a_lone_batch_does_not_wait_for_others() {
 
 /// Two copies with their headers take 2.34, and the rest is mostly the padding of journal writes.
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn durable_records_are_written_little_more_than_twice() {
     assert!(measure(BUSY).amplification <= 2.6);
 }
 
 /// Headers add 14 % to these batches, and a flush that cannot defer its last block adds one.
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn cached_records_are_written_once_for_each_flush() {
     let default_flush = measure(KeyedLoad {
         settings: &[CACHING],

@@ -80,6 +80,7 @@ fn the_replicas_of_a_slow_directory_leave_the_isr_and_return() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn the_replicas_of_a_full_directory_leave_the_isr_and_return() {
     assert_isolated(trial(3, DirectoryFault::Full, 16), false);
 }

@@ -77,6 +77,7 @@ fn early_tombstone_removal_is_caught() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn segment_removal_before_replacement_is_caught() {
     let failure = first_failure(Planted::RemovedFirst);
     // The fault is detected by a failed read or after a crash.

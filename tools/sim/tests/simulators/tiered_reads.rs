@@ -159,6 +159,7 @@ fn searches_run_concurrently_and_outlive_their_timeout() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn five_hundred_cold_partitions_all_advance_and_do_not_delay_a_hot_one() {
     let cold = ColdCluster::start("", 501, 1, 6 << 10);
     cold.set_latency(2 * SECOND);

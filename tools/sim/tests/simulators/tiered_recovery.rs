@@ -110,6 +110,7 @@ fn an_unclean_leader_ends_uploaded_transactions_as_recorded_in_the_bucket() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn the_only_replica_recovers_from_a_lost_disk_despite_a_crash_during_recovery() {
     for points in 0.. {
         let cluster = with_unmarked_transactions(points, &[2]);

@@ -80,6 +80,7 @@ fn the_log_start_in_the_head_applies_to_a_replica_that_missed_it() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn local_service_continues_through_an_outage_with_a_restart() {
     let cluster = Script::start(1, &[2], &[]);
     cluster.produce(0..10);

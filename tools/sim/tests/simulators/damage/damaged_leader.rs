@@ -80,6 +80,7 @@ fn committed_backup(script: &Script) -> Option<PathBuf> {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn only_batches_that_both_replicas_lack_are_lost() {
     for (seed, min_in_sync) in [(1, "1"), (1, "2"), (2, "1"), (2, "2")] {
         let is_corruption = |it: &Damage| !matches!(it, Damage::Older | Damage::Misplaced(_));
@@ -294,6 +295,7 @@ fn records_that_the_leader_has_skipped_are_set_aside() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn a_temporary_disk_error_does_not_cost_the_followers_copy() {
     for operation in [Operation::Open, Operation::Read] {
         for after in 0..12 {
@@ -315,6 +317,7 @@ fn a_temporary_disk_error_does_not_cost_the_followers_copy() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn a_follower_sets_its_records_aside_after_twenty_minutes_without_a_repair() {
     let script = three_replicas_stopped_in_order([3, 4]);
     damage(&script, 2, 1, Damage::Flipped(0));

@@ -176,6 +176,7 @@ fn run(number: usize, cell: Cell) {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn damage_on_one_broker_loses_no_record() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse().unwrap());
     let (first, step) = match number("MILLRACE_DAMAGE_CELL") {

@@ -24,6 +24,7 @@ pub(super) fn write_uncommitted(script: &Script, broker: u32) {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn committed_records_are_served_after_any_stop() {
     use Topic::*;
     for topic in [Plain, Transactional, Compacted, Delayed, Tiered] {

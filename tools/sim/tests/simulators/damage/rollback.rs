@@ -316,6 +316,7 @@ fn run(number: usize, cell: Cell) {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn older_metadata_reuses_no_leader_epoch() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse().unwrap());
     let (first, step) = match number("MILLRACE_ROLLBACK_CELL") {

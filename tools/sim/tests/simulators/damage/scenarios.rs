@@ -37,6 +37,7 @@ fn a_missing_first_segment_is_not_a_deletion() {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn a_rolled_back_leader_waits_for_a_second_replica() {
     for (topic, damage) in [
         (Topic::Plain, Damage::Older),

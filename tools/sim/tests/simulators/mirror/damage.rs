@@ -112,6 +112,7 @@ fn run(number: usize, cell: Cell) {
 }
 
 #[test]
+#[ignore = "long, so only .ci/run runs it"]
 fn damage_to_one_replica_loses_no_record() {
     let step = std::env::var("MILLRACE_DAMAGE_STEP").map_or(SAMPLE_STEP, |it| it.parse().unwrap());
     if std::env::var_os("RUST_LOG").is_some() {
