@@ -37,7 +37,9 @@ def render(setup: Setup, runs: dict[str, list[Run]]) -> dict[str, str]:
             ("300 consumers that work 5 ms per record: confirmed records/s, of 60,000 possible", "queue-work", "{records_s}"),
         ),
         "topics": _side_by_side(
-            measured, ("10,000 topics on a new broker, in batches of 500: s until created; listed", "topics", "{created_s}; {listed_s}")
+            measured,
+            ("seconds until a new broker has created 10,000 topics, in batches of 500", "topics", "{created_s}"),
+            ("seconds until it lists them", "topics", "{listed_s}"),
         ),
     }
 
