@@ -5,13 +5,14 @@ import re
 from guest_files import ARM64
 from guest_load import PRODUCERS, Load
 from guest_machine import Machine, Shell, check
+from guest_retention import BROKER_FLAGS
 
 IDLE_SECONDS = 10
 
 
 def start_broker(shell: Shell, flags: str) -> None:
     """Starts a broker with two shards, whose log goes to the console. `$broker` is its process ID."""
-    shell.run(f"rm -f /tmp/ready; millrace --data-dir /data/broker --cores 2 {flags} >/tmp/ready & broker=$!")
+    shell.run(f"rm -f /tmp/ready; millrace --data-dir /data/broker --cores 2 {BROKER_FLAGS} {flags} >/tmp/ready & broker=$!")
     shell.run("until [ -s /tmp/ready ] || ! kill -0 $broker; do sleep 0.2; done; grep ready /tmp/ready")
 
 
@@ -89,6 +90,7 @@ def power_cuts(machine: Machine, load: Load, flags: str, cuts: int) -> None:
             if cut == cuts:
                 stop_broker(shell)
             else:
+                load.retained.start(shell)
                 load.start(shell)
                 load.await_chunks(shell, machine.chance.randint(1, 5 * PRODUCERS))
 
@@ -101,6 +103,7 @@ def everything(machine: Machine, load: Load, flags: str) -> None:
         print(f"produce and kill: {kill(shell, load, flags)}", flush=True)
         print(f"host: {host(machine, shell, flags)}", flush=True)
         print(f"idle: {idle(shell)}", flush=True)
+        load.retained.start(shell)
         load.start(shell)
         load.await_chunks(shell, 2 * PRODUCERS)
     power_cuts(machine, load, flags, cuts=0)

@@ -4,6 +4,7 @@ import collections
 from dataclasses import dataclass
 
 from guest_machine import Shell, check
+from guest_retention import RetainedLoad
 
 PRODUCERS = 3
 
@@ -31,6 +32,7 @@ class Load:
     def __init__(self, name: str) -> None:
         self.name, self.shape = name, SHAPES[name]
         self.padding = ("0123456789" * self.shape.padding_bytes)[: self.shape.padding_bytes]
+        self.retained = RetainedLoad()
         self.runs = 0
         self.tolerated_failures = 0
         # The run, the producer and the number of each acknowledged chunk.
@@ -84,12 +86,15 @@ class Load:
         lost = sorted(expected - counts.keys())
         check(not lost, f"{len(lost)} of {len(expected)} acknowledged records are lost, starting with {lost[:3]}")
         self.seen = dict(partitions)
+        if self.retained.end:
+            self.retained.verify(shell)
         return len(expected)
 
     def _topics(self) -> list[str]:
         return [f"{self.name}-{run}" for run in range(self.runs + 1)]
 
     def _collect(self, shell: Shell) -> None:
+        self.retained.collect(shell)
         self.tolerated_failures -= shell.events.count("failed")
         check(self.tolerated_failures >= 0, "a producer has failed")
         self.acknowledged |= {tuple(map(int, event.split())) for event in shell.events if event != "failed"}
