@@ -26,7 +26,8 @@ ROWS = (
 
 def _steps(measured: Measurements, config: str) -> dict[int, dict[str, float]]:
     """Returns the medians at each rate that most runs have tried, up to the first that most have not reached. A failed run tries none."""
-    runs = [run["figures"]["steps"] if "figures" in run else {} for run in measured.series.get(("curve", config), [])]
+    series = measured.series.get(("curve", config), [])
+    runs: list[dict[str, dict[str, float]]] = [run["figures"]["steps"] if "figures" in run else {} for run in series]
     steps = {}
     for rate in sorted({int(rate) for run in runs for rate in run}):
         tried = [run[str(rate)] for run in runs if str(rate) in run]
@@ -57,7 +58,8 @@ def blocks(setup: Setup, measured: Measurements) -> dict[str, str]:
 on {setup["cores"]} cores ({setup["cpu"]}) that the brokers share with the load, with at most {measured.steal()[0]:.1%} median steal time."""
     failed = [name for config, name in NAMES.items() if any("error" in run for run in measured.series.get(("curve", config), []))]
     caveats = "".join(f"\nSome runs of the chart failed for {name}." for name in failed)
-    headline = f"""**Performance** compared with Apache Kafka {setup["kafka"]}, which by default does not wait for the disk ([method and all results](bench/RESULTS.md)).
+    headline = f"""**Performance** compared with Apache Kafka {setup["kafka"]}, which by default does not wait for the disk \
+([method and all results](bench/RESULTS.md)).
 {method}
 Only QUIC is encrypted here, and the chart's latencies include a linger time of 1 ms.{caveats}
 
