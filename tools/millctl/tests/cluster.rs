@@ -1,6 +1,6 @@
 //! Local clusters of three real brokers, started by `millctl cluster up`.
 //!
-//! This is a separate program so that no other test competes with a cluster.
+//! This is a separate program so that only clusters compete with a cluster.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -23,10 +23,5 @@ mod cluster {
     mod security;
     mod share_groups;
     mod transactions;
+    mod turn;
 }
-
-use std::sync::Mutex;
-
-/// Held while a cluster runs. Two clusters could choose the same ports, and brokers that compete
-/// for processor time lose their sessions.
-static CLUSTER_LOCK: Mutex<()> = Mutex::new(());

@@ -7,7 +7,6 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use millrace_testkit::poll::eventually_within;
@@ -15,7 +14,8 @@ use millrace_testkit::process::{BrokerProcess, Launcher};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{CLUSTER_LOCK, support};
+use super::turn::Turn;
+use crate::support;
 
 /// The time within which a fault must be reported or repaired.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,16 +27,17 @@ const QUIET_PERIOD: Duration = Duration::from_secs(1);
 struct TestCluster {
     dir: TempDir,
     brokers: Vec<Value>,
-    _guard: MutexGuard<'static, ()>,
+    _turn: Turn,
 }
 
 impl TestCluster {
     fn new() -> Self {
-        let guard = CLUSTER_LOCK.lock();
+        let dir = tempfile::tempdir().unwrap();
+        let (turn, _) = Turn::create(&dir.path().join("cluster"), &[]);
         let mut cluster = Self {
-            dir: tempfile::tempdir().unwrap(),
+            dir,
             brokers: Vec::new(),
-            _guard: guard.unwrap_or_else(PoisonError::into_inner),
+            _turn: turn,
         };
         cluster.start_cluster();
         cluster

@@ -3,13 +3,13 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{CLUSTER_LOCK, support};
+use super::turn::Turn;
+use crate::support;
 
 const CLUSTER: &str = "c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1";
 
@@ -102,15 +102,14 @@ fn certificates_are_created_added_and_renewed() {
 /// A cluster in its own directory that stops when the test ends.
 struct TestCluster {
     dir: TempDir,
-    _guard: MutexGuard<'static, ()>,
+    _turn: Turn,
 }
 
 impl TestCluster {
     fn new() -> Self {
-        let guard = CLUSTER_LOCK.lock();
         Self {
             dir: tempfile::tempdir().unwrap(),
-            _guard: guard.unwrap_or_else(PoisonError::into_inner),
+            _turn: Turn::alone(),
         }
     }
 

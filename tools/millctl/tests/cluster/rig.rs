@@ -3,10 +3,8 @@
 use std::fs::OpenOptions;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::num::NonZeroU32;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use millctl::cluster::local::{LocalCluster, Ports};
@@ -20,7 +18,8 @@ use millrace_testkit::poll::eventually;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{CLUSTER_LOCK, support};
+use super::turn::Turn;
+use crate::support;
 
 /// The timeout of HTTP requests, and of waits that a transaction timeout must not end.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,7 +35,7 @@ struct Broker {
 pub(crate) struct Cluster {
     dir: TempDir,
     brokers: Vec<Broker>,
-    _guard: MutexGuard<'static, ()>,
+    _turn: Turn,
 }
 
 fn millctl(args: &[&str], dir: &Path) -> Command {
@@ -94,12 +93,9 @@ impl Cluster {
 
     /// Starts a cluster with these additional broker settings.
     pub(crate) fn start_with(settings: &[(&str, &str)]) -> Self {
-        let guard = CLUSTER_LOCK.lock();
         let dir = tempfile::tempdir().unwrap();
         let racks = [1, 2, 3].map(|rack| format!("rack-{rack}"));
-        let created =
-            LocalCluster::open_or_create(dir.path(), NonZeroU32::new(3), &racks, Ports::Free);
-        let created = created.unwrap();
+        let (turn, created) = Turn::create(dir.path(), &racks);
         for node in created.nodes() {
             let file = OpenOptions::new()
                 .append(true)
@@ -112,7 +108,7 @@ impl Cluster {
         let mut cluster = Self {
             dir,
             brokers: Vec::new(),
-            _guard: guard.unwrap_or_else(PoisonError::into_inner),
+            _turn: turn,
         };
         cluster.start_missing();
         cluster
