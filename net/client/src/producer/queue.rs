@@ -443,6 +443,13 @@ impl Queue {
         self.in_flight.front().into_iter().for_each(prefetch);
     }
 
+    /// Starts loading that batch's result. Call this once the batch has arrived.
+    pub(super) fn prefetch_oldest_result(&self) {
+        self.in_flight
+            .front()
+            .inspect(|it| it.completion.prefetch());
+    }
+
     pub(super) fn options(&self) -> &QueueOptions {
         &self.options
     }

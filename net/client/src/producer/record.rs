@@ -12,6 +12,7 @@ use millrace_model::{Offset, PartitionId, Timestamp};
 
 use super::flushes::Incomplete;
 use super::writer::TransactionState;
+use crate::prefetch::prefetch;
 use crate::{ClientError, RecordHeader};
 
 /// Maximum size of a record's fixed fields: attributes, a 10-byte timestamp, and five lengths and
@@ -334,6 +335,11 @@ impl Completion {
     pub(super) fn reusable(&mut self) -> Option<BatchResult> {
         assert!(self.incomplete.is_none(), "a spare batch is finished");
         self.result.reusable()
+    }
+
+    /// Starts loading the result, which has an allocation of its own.
+    pub(super) fn prefetch(&self) {
+        prefetch(&*self.result.0);
     }
 
     pub(super) fn batch_result(&self) -> BatchResult {

@@ -16,7 +16,7 @@ use millrace_wire::{Acks, ChannelId, ChannelRecord, ProduceChannelsOpen};
 
 use super::producer_ids::ProducerIds;
 use super::pump::{Leftover, Pump};
-use super::queue::Next;
+use super::queue::{Next, Queue};
 use super::rounds::{InFlight, Rounds};
 use super::sender::Sender;
 use super::spares::Spares;
@@ -136,10 +136,9 @@ impl Session {
         while let Poll::Ready(event) = self.channels.poll_event(cx) {
             let (id, event) = event?;
             if !self.recently_sent.is_empty() {
-                let sent = &self.recently_sent;
-                Self::prefetch(&mut self.channels, sent, |pump| {
-                    pump.queue.prefetch_oldest()
-                });
+                let steps = [Queue::prefetch_oldest, Queue::prefetch_oldest_result];
+                let steps = steps.map(|step| move |pump: &Pump| step(&pump.queue));
+                Self::prefetch(&mut self.channels, &self.recently_sent, &steps);
                 self.recently_sent.clear();
             }
             self.handle(now, id, event);
@@ -207,7 +206,11 @@ impl Session {
             due.append(&mut self.blocked);
         }
         let batches = self.counts.batches;
-        Self::prefetch(&mut self.channels, &due, |pump| pump.mailbox.prefetch());
+        Self::prefetch(
+            &mut self.channels,
+            &due,
+            &[|pump: &Pump| pump.mailbox.prefetch()],
+        );
         for id in due.drain(..) {
             self.advance(now, id, is_writable);
         }
@@ -222,16 +225,17 @@ impl Session {
         round_at.filter(|_| !is_round)
     }
 
-    /// Starts loading the state of these partitions, and then what it refers to.
-    fn prefetch(channels: &mut Channels<Partition>, ids: &[ChannelId], more: impl Fn(&Pump)) {
+    /// Starts loading the state of these partitions, and then what it refers to. Each step can use what
+    /// the previous one has loaded.
+    fn prefetch(channels: &mut Channels<Partition>, ids: &[ChannelId], steps: &[impl Fn(&Pump)]) {
         for id in ids {
             if let Some(partition) = channels.get_mut(*id) {
                 prefetch(partition);
             }
         }
-        for id in ids {
-            if let Some(partition) = channels.get_mut(*id) {
-                more(&partition.pump);
+        for step in steps {
+            for id in ids {
+                channels.get_mut(*id).inspect(|it| step(&it.pump));
             }
         }
     }

@@ -36,11 +36,9 @@ impl SharedSpares {
             .last()
             .into_iter()
             .for_each(|it| prefetch::<BatchBuilder>(it));
-        spares
-            .batches
-            .last()
-            .into_iter()
-            .for_each(|it| prefetch::<Batch>(it));
+        let mut next = spares.batches.iter().rev();
+        next.next().inspect(|it| it.completion.prefetch());
+        next.next().inspect(|it| prefetch::<Batch>(it));
         (builder, batch)
     }
 

@@ -241,6 +241,10 @@ impl BatchBuilder {
         } else {
             spare.reserve(FRAME_HEADER_LEN + self.len() + FRAME_ALIGN);
             self.build_frame(log, spec, spare)?;
+            if spec.compression == Compression::None {
+                // With a buffer that fits, the next batches of this length need no copy.
+                (self.buffer, self.taken_len) = (BytesMut::new(), spare.len());
+            }
         }
         Ok(spare.split().freeze())
     }
@@ -394,5 +398,20 @@ mod tests {
         assert!(kept.iter().all(|(taken, built)| taken == built));
         let empty = taking.take_frame(log, &BatchSpec::default(), &mut spare);
         assert_eq!(empty, Err(BuildError::Empty));
+    }
+
+    #[test]
+    fn only_the_first_short_batch_after_a_long_one_is_copied() {
+        let (mut builder, spec) = (BatchBuilder::new(), BatchSpec::default());
+        let copies = [60_000, 1_000, 1_000, 1_000].map(|len| {
+            let value = vec![7; len];
+            builder
+                .append(None, Some(&value), [], Timestamp(1))
+                .unwrap();
+            let built_at = builder.buffer.as_ptr();
+            let frame = builder.take_frame(LogId::default(), &spec, &mut BytesMut::new());
+            frame.unwrap().as_ptr() != built_at
+        });
+        assert_eq!(copies, [false, true, false, false]);
     }
 }
