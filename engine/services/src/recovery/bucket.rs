@@ -4,12 +4,13 @@ use std::rc::Rc;
 
 use millrace_model::{ErrorCode, FrameHeader, Gap, GapCause, LogId, Offset};
 use millrace_replication::Rejection;
-use millrace_shard::partition::{PartitionLog, Sources, skip_damage};
+use millrace_shard::partition::{PartitionLog, skip_damage};
 use millrace_shard::shard::Shard;
 use millrace_storage::{CopyRequest, CopyResult};
 use millrace_tier::{Bucket, Priority, Seek, TierError, find, load_head, load_object};
 
 use super::PeerReplicas;
+use super::sources::Sources;
 use crate::ShardServices;
 
 /// Repairs a partition's only replica while it is opened, and skips what the bucket lacks too.

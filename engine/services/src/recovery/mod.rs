@@ -7,8 +7,11 @@
 //! | `catch_up` | adopts a better log, or hands the leadership to its replica |
 //! | `differences` | compares a follower's records with its leader's, and starts their repair |
 //! | `later_epochs` | makes older metadata skip the leader epochs that logs already have |
+//! | `outages` | tracks how long the sources of a repair have failed |
+//! | `rebuild` | copies the damaged ranges of a log, and skips those that no source has |
 //! | `requests` | describes and reads logs across brokers |
 //! | `scrubber` | validates all stored records periodically |
+//! | `sources` | reads frames for one attempt at a repair |
 //! | `unverified_epochs` | records that a leader may have begun without committed records |
 //! | `warnings` | describes the files that logs have set aside |
 
@@ -17,8 +20,11 @@ mod candidates;
 mod catch_up;
 mod differences;
 mod later_epochs;
+mod outages;
+mod rebuild;
 mod requests;
 mod scrubber;
+mod sources;
 mod unverified_epochs;
 mod warnings;
 

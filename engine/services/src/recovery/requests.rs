@@ -13,7 +13,7 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, Cluster, DiskFault};
 use millrace_replication::partition::OtherLog;
 use millrace_runtime::sleep;
-use millrace_shard::partition::{CopyResponse, OtherReplica, OtherReplicas};
+use millrace_shard::partition::{CopyResponse, OtherReplica, OtherReplicas, Restorer};
 use millrace_shard::peers::unexpected_response;
 use millrace_shard::shard::Shard;
 use millrace_storage::{CopyRequest, CopyResult};
@@ -21,6 +21,7 @@ use millrace_wire::{
     LogDescription, LogRequest, LogResponse, LogState, MAX_MESSAGE_LEN, Request, Response,
 };
 
+use super::rebuild::LogRestorer;
 use super::{bucket, scrubber, unverified_epochs};
 
 /// A description comes from memory, while a read may have to search a segment.
@@ -306,6 +307,10 @@ impl OtherReplicas for PeerReplicas {
                 .topic(log.topic)
                 .is_some_and(|it| cluster.allows_unclean_leader(it))
         })
+    }
+
+    fn restorer(self: Rc<Self>) -> Box<dyn Restorer> {
+        Box::new(LogRestorer::new(self))
     }
 }
 

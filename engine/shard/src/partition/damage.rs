@@ -119,7 +119,7 @@ impl<'a> Repair<'a> {
             RepairAction::Skip | RepairAction::Copy => {}
         }
         if self.awaits_other_copy() {
-            self.partition.repair.outages().forget_stale_reads();
+            self.restorer().inspect(|it| it.forget_stale_reads());
             if !self.log().is_latched() {
                 self.partition.restart_after_repair();
                 self.partition.settle();

@@ -28,7 +28,7 @@ mod journaling;
 mod leader_check;
 mod linger;
 mod other_copies;
-mod outages;
+mod other_replicas;
 pub mod problems;
 mod reading;
 mod rebuild;
@@ -40,7 +40,6 @@ mod role;
 mod schedulers;
 mod sequences;
 mod settlement;
-mod sources;
 mod stats;
 mod tier_status;
 mod waiting;
@@ -91,6 +90,7 @@ use journaling::Member;
 pub use journaling::{JournalGroup, Journaling, Journals};
 use leader_check::CheckCache;
 pub use other_copies::RESTART_TIMEOUT;
+pub use other_replicas::{CopyResponse, OtherReplica, OtherReplicas, Restorer};
 pub use reading::{LogRead, RemoteTier, Source, SourceOffsets};
 pub use records::Validator;
 pub use records::{BatchRejection, MAX_LISTED_RECORDS, ValidationLevel, ValidationSampler};
@@ -103,7 +103,6 @@ use role::RoleState;
 pub use role::Truncator;
 pub use schedulers::device_schedulers;
 pub use sequences::{stamp_of, stamp_of_frame};
-pub use sources::{CopyResponse, OtherReplica, OtherReplicas, Sources};
 use stats::PartitionStats;
 pub use stats::ProducedTotals;
 use tier_status::UploadLink;
@@ -404,6 +403,8 @@ impl Partition {
 
     /// Returns the time at which the readable end last changed.
     pub fn readable_since(&self) -> Instant {
+        // The log can wake a consumer before the partition has settled.
+        self.record_readable(self.high_watermark(), millrace_runtime::now());
         self.stats.readable_since()
     }
 

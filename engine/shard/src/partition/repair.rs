@@ -1,9 +1,8 @@
 //! Decides how a damaged log is repaired. [`super::damage`] explains the rules and carries out the
 //! repair.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
@@ -12,9 +11,9 @@ use millrace_replication::cluster;
 use millrace_replication::partition::{Assignment, BrokerStatus, Proposal};
 use millrace_runtime::sleep;
 
+use super::Restorer;
 use super::handover::Handover;
 use super::other_copies::OtherCopies;
-use super::outages::Outages;
 
 /// The repair that applies to a replica if its log is damaged, and whether it is running.
 ///
@@ -24,7 +23,7 @@ pub(super) struct RepairState {
     action: Cell<RepairAction>,
     is_running: Cell<bool>,
     failed_rebuild: Cell<Option<FailedRebuild>>,
-    outages: Rc<Outages>,
+    restorer: OnceCell<Box<dyn Restorer>>,
     /// The first offset at which the log is known to differ from the leader's.
     differs_from: Cell<Option<Offset>>,
     other_copies: RefCell<OtherCopies>,
@@ -46,7 +45,7 @@ impl RepairState {
             action: Cell::new(RepairAction::LeaveIsr),
             is_running: Cell::new(false),
             failed_rebuild: Cell::new(None),
-            outages: Rc::default(),
+            restorer: OnceCell::new(),
             differs_from: Cell::new(None),
             other_copies: RefCell::default(),
             handover: RefCell::default(),
@@ -133,8 +132,8 @@ impl RepairState {
         self.differs_from.get()
     }
 
-    pub(super) fn outages(&self) -> &Rc<Outages> {
-        &self.outages
+    pub(super) fn restorer(&self, create: impl FnOnce() -> Box<dyn Restorer>) -> &dyn Restorer {
+        &**self.restorer.get_or_init(create)
     }
 
     pub(super) fn is_running(&self) -> bool {

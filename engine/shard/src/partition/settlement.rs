@@ -36,10 +36,14 @@ impl Partition {
                 self.fail_above(acks, own_end, ErrorCode::KafkaStorageError);
             }
         }
-        let readable_end = self.log.readable_end().min(high_watermark);
-        self.stats.record_readable(readable_end, now);
+        self.record_readable(high_watermark, now);
         // With `write.caching`, frames are readable and acknowledged before they are written.
         self.memory.release(self.stored_end());
+    }
+
+    pub(super) fn record_readable(&self, high_watermark: Offset, now: Instant) {
+        let end = self.log.readable_end().min(high_watermark);
+        self.stats.record_readable(end, now);
     }
 
     /// Reports to the shard when a log problem starts or ends.

@@ -13,13 +13,15 @@ use millrace_wire::LogDescription;
 
 use super::damaged::{damage_and_recover, filled};
 use super::world::{Broker, run, until};
-use crate::partition::{CopyResponse, OtherReplica, OtherReplicas};
+use crate::partition::{CopyResponse, OtherReplica, OtherReplicas, Repair, Restorer};
+use crate::shard::services::ServiceFuture;
 
 /// A leader that is online, but never responds.
 #[derive(Default)]
 struct HungLeader {
     id: Cell<u32>,
     reads: Cell<usize>,
+    rebuilds: Cell<usize>,
     has_follower: Cell<bool>,
 }
 
@@ -69,6 +71,23 @@ impl OtherReplicas for HungLeader {
     fn accepts_loss(&self, _: LogId) -> bool {
         false
     }
+
+    fn restorer(self: Rc<Self>) -> Box<dyn Restorer> {
+        Box::new(self)
+    }
+}
+
+impl Restorer for Rc<HungLeader> {
+    fn rebuild<'a>(&'a self, _: Repair<'a>) -> ServiceFuture<'a, ()> {
+        self.rebuilds.update(|it| it + 1);
+        Box::pin(pending())
+    }
+
+    fn skip_unavailable<'a>(&'a self, _: Repair<'a>) -> ServiceFuture<'a, bool> {
+        Box::pin(pending())
+    }
+
+    fn forget_stale_reads(&self) {}
 }
 
 #[test]
@@ -117,12 +136,12 @@ fn a_rebuild_waits_for_a_permit_only_while_two_other_replicas_are_online() {
             let all_permits = rebuilds.reserve(usize::MAX).await;
             damage_and_recover(&world, 2).await;
             until("the rebuild is queued", || rebuilds.waiters() == 1).await;
-            assert_eq!(leader.reads.get(), 0);
+            assert_eq!(leader.rebuilds.get(), 0);
             match follower_fails {
                 true => leader.has_follower.set(false),
                 false => drop(all_permits),
             }
-            until("the rebuild starts", || leader.reads.get() == 1).await;
+            until("the rebuild starts", || leader.rebuilds.get() == 1).await;
             assert_eq!(rebuilds.used() == 1, !follower_fails);
         });
     }

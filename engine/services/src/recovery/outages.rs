@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use millrace_model::{BrokerId, Offset};
-
-use super::other_copies::RESTART_TIMEOUT;
+use millrace_shard::partition::RESTART_TIMEOUT;
 
 /// The reason why a replica supplied no frames.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +28,7 @@ struct Outage {
 }
 
 #[derive(Default)]
-pub(crate) struct Outages(RefCell<BTreeMap<(BrokerId, Failure), Outage>>);
+pub(super) struct Outages(RefCell<BTreeMap<(BrokerId, Failure), Outage>>);
 
 impl Outages {
     /// Forgets the reads that have not failed since the last call, and may be possible by now.

@@ -2,19 +2,16 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures_lite::future::BoxedLocal;
-use millrace_model::{BrokerId, ErrorCode, GapCause, LeaderEpoch, LogId, Offset, sort};
+use millrace_model::{BrokerId, ErrorCode, GapCause, LogId, Offset, sort};
 use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
+use millrace_shard::partition::{OtherReplica, OtherReplicas, RepairAction};
 use millrace_storage::{CopyRequest, CopyResult, ReplicaSource, Replicas};
-use millrace_wire::LogDescription;
 
-use super::RepairAction;
 use super::outages::{Failure, Outages};
 
 /// A failed attempt starts its segment over, so a replica that fails now and then could never supply
@@ -26,46 +23,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The search for the end of a gap advances by this fraction of the distance covered so far.
 const GAP_STEP_DIVISOR: u64 = 4;
 
-/// A source's response to a read. `INVALID_REQUEST` and empty gaps come from earlier releases.
-pub type CopyResponse = Pin<Box<dyn Future<Output = Result<CopyResult, Rejection>>>>;
-
-/// A shard's access to the replicas on other brokers.
-pub trait OtherReplicas {
-    /// Lists the other replicas of a log, the leader and the complete ones first.
-    fn of(&self, log: LogId) -> Vec<OtherReplica>;
-
-    /// Returns the leader of a log, if it is another broker.
-    fn leader(&self, log: LogId) -> Option<BrokerId> {
-        Some(self.of(log).iter().find(|it| it.is_leader)?.broker)
-    }
-
-    /// Reads frames from a broker's replica.
-    fn read(&self, broker: BrokerId, log: LogId, request: CopyRequest) -> CopyResponse;
-
-    /// Describes a broker's replica, if it is open and the broker responds.
-    fn describe(&self, broker: BrokerId, log: LogId) -> BoxedLocal<Option<LogDescription>>;
-
-    /// Reads frames from the bucket, if the topic is tiered.
-    fn read_bucket(&self, log: LogId, request: CopyRequest) -> CopyResponse;
-
-    /// Returns whether a later leader may have begun without committed records of these epochs.
-    fn may_have_lost(&self, log: LogId, epochs: &RangeInclusive<LeaderEpoch>) -> bool;
-
-    /// Returns whether the topic prefers a loss to waiting for a replica.
-    fn accepts_loss(&self, log: LogId) -> bool;
-}
-
-/// A replica on another broker.
-pub struct OtherReplica {
-    pub broker: BrokerId,
-    pub is_leader: bool,
-    /// Whether it is in sync or eligible.
-    pub is_complete: bool,
-    pub is_online: bool,
-}
-
 /// The sources of one attempt.
-pub struct Sources {
+pub(super) struct Sources {
     replicas: Rc<dyn OtherReplicas>,
     log: LogId,
     outages: Rc<Outages>,
@@ -75,7 +34,7 @@ pub struct Sources {
     retries: RefCell<BTreeMap<BrokerId, u32>>,
     failures: RefCell<BTreeSet<(BrokerId, Failure)>>,
     /// The error of a bucket that may have the frames.
-    pub bucket_error: RefCell<Option<Rejection>>,
+    pub(super) bucket_error: RefCell<Option<Rejection>>,
     /// Whether every other replica has responded that it has no intact copy of the same frame.
     pub(super) is_lost: Cell<bool>,
     /// Whether a read returned a gap after the failure of a source that a skip waits for.
@@ -99,7 +58,7 @@ impl ReplicaSource for Sources {
 
 impl Sources {
     /// Creates the sources of a log that has no partition yet.
-    pub fn for_opening(replicas: Rc<dyn OtherReplicas>, log: LogId) -> Self {
+    pub(super) fn for_opening(replicas: Rc<dyn OtherReplicas>, log: LogId) -> Self {
         Self::new(replicas, log, Rc::default())
     }
 
@@ -291,12 +250,15 @@ impl Sources {
 #[cfg(test)]
 mod tests {
     use std::future::ready;
+    use std::ops::RangeInclusive;
 
-    use millrace_model::{PartitionId, TopicId};
+    use futures_lite::future::BoxedLocal;
+    use millrace_model::{LeaderEpoch, PartitionId, TopicId};
     use millrace_runtime::Kind;
+    use millrace_shard::partition::{CopyResponse, RESTART_TIMEOUT, Restorer};
+    use millrace_wire::LogDescription;
 
     use super::*;
-    use crate::partition::other_copies::RESTART_TIMEOUT;
 
     const BROKER: BrokerId = BrokerId(2);
 
@@ -333,6 +295,10 @@ mod tests {
 
         fn accepts_loss(&self, _: LogId) -> bool {
             false
+        }
+
+        fn restorer(self: Rc<Self>) -> Box<dyn Restorer> {
+            unreachable!("these tests have no partition")
         }
     }
 
