@@ -53,7 +53,6 @@ works! {
     KafkaConnection = "a Kafka connection",
     KafkaRequest = "a Kafka request",
     Inbox = "messages from other shards",
-    Returns = "pages returned by other shards",
     WriteLog = "writing a log",
     WriteJournal = "the shared journal",
     PrepareSpace = "preallocating log space",

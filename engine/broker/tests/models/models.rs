@@ -19,7 +19,7 @@ use crate::countdown::Countdown;
 use crate::doorbell::Doorbell;
 use crate::io_class::IoClass;
 use crate::journal::Scenario;
-use crate::lent::Lender;
+use crate::lent::{Lender, ReturningChunks};
 use crate::local_page::share;
 use crate::mailbox::{Mailbox, Outbox};
 use crate::mesh::{Mesh, Message, Reply, mesh, reply};
@@ -489,7 +489,9 @@ impl Drop for Page {
 }
 
 /// Lends a page in two chunks, each to a thread that reads it. Returns the count of the page's drops.
-fn lend_to_two(lender: Lender) -> Arc<AtomicUsize> {
+fn lend_to_two(mailbox: &Arc<Mailbox<ReturningChunks>>) -> Arc<AtomicUsize> {
+    let mailbox = Arc::clone(mailbox);
+    let lender = Lender::new(move |chunks| mailbox.deliver(&mut vec![chunks]));
     let drops = Arc::new(AtomicUsize::new(0));
     let page = share(Page(Arc::clone(&drops)));
     let chunks = vec![page.slice(..1), page.slice(1..)];
@@ -509,15 +511,20 @@ fn lend_to_two(lender: Lender) -> Arc<AtomicUsize> {
     drops
 }
 
+async fn free_returned(mailbox: &Mailbox<ReturningChunks>) {
+    let returned = receive(mailbox).await;
+    returned.into_iter().for_each(ReturningChunks::free);
+}
+
 fn lent_page_is_dropped_by_its_owner_after_the_last_read() {
-    let (lender, returned) = Lender::new();
-    let drops = lend_to_two(lender);
-    run(returned.serve());
+    let mailbox = Arc::default();
+    let drops = lend_to_two(&mailbox);
+    run(free_returned(&mailbox));
     assert_eq!(drops.load(Relaxed), 1);
 }
 
 fn lent_page_is_never_dropped_remotely_when_its_shard_ends() {
-    let (lender, returned) = Lender::new();
-    lend_to_two(lender);
-    run(cancel(returned.serve()));
+    let mailbox = Arc::default();
+    lend_to_two(&mailbox);
+    run(cancel(free_returned(&mailbox)));
 }

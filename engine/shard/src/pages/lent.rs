@@ -2,35 +2,31 @@
 //!
 //! A page's reference count is local to its shard ([`super::local_page`]), so another shard cannot
 //! drop it. That shard gets a loan instead: it reads the bytes in place, and when it drops the last
-//! slice, the page's handles are sent back and dropped on their own shard.
+//! slice, the page's handles are put in the mailbox of their own shard, which drops them.
 //!
-//! **Bound:** the return channel holds at most one entry per loan, and loans are bounded by the
-//! borrowers: one response per Kafka connection and shard, and a few runs per forwarded consume
-//! stream.
+//! **Bound:** the mailbox gets one entry per loan, and loans are bounded by the borrowers: one
+//! response per Kafka connection and shard, and a few runs per forwarded consume stream.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_runtime::across;
 
 /// Smaller amounts are copied, because returning a loan costs a message and may wake a shard.
 const MIN_LOAN_BYTES: usize = 64 << 10;
 
-/// Lends the pages of its shard.
-pub struct Lender {
-    return_to: flume::Sender<ReturningChunks>,
-}
+/// Passes chunks to their shard, from any thread.
+type Return = Arc<dyn Fn(ReturningChunks) + Send + Sync>;
 
-/// The receiver of returned loans.
-pub struct LoanReceiver(flume::Receiver<ReturningChunks>);
+/// Lends the pages of its shard.
+pub struct Lender(Return);
 
 /// Chunks being returned to their shard. If that shard has ended they are leaked, because no other
 /// thread may drop them.
-struct ReturningChunks(Vec<Bytes>);
+pub(crate) struct ReturningChunks(Vec<Bytes>);
 
 impl ReturningChunks {
     /// Frees the pages and the vector. Must be called on the shard that lent them.
-    fn free(mut self) {
+    pub(crate) fn free(mut self) {
         drop(std::mem::take(&mut self.0));
     }
 }
@@ -44,14 +40,12 @@ impl Drop for ReturningChunks {
 /// Chunks that are lent and returned together.
 struct Loan {
     chunks: Vec<Bytes>,
-    return_to: flume::Sender<ReturningChunks>,
+    return_to: Return,
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        let chunks = ReturningChunks(std::mem::take(&mut self.chunks));
-        // The shard may have ended.
-        let _ = self.return_to.send(chunks);
+        (self.return_to)(ReturningChunks(std::mem::take(&mut self.chunks)));
     }
 }
 
@@ -68,10 +62,8 @@ impl AsRef<[u8]> for LentChunk {
 }
 
 impl Lender {
-    /// Creates a lender and its receiver, which must be served on the same shard.
-    pub fn new() -> (Self, LoanReceiver) {
-        let (return_to, returned) = flume::unbounded();
-        (Self { return_to }, LoanReceiver(returned))
+    pub(crate) fn new(return_to: impl Fn(ReturningChunks) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(return_to))
     }
 
     /// Returns the same bytes in a form that any shard may hold and drop. Small amounts are copied.
@@ -83,22 +75,13 @@ impl Lender {
                 _ => vec![Bytes::from(chunks.concat())],
             };
         }
-        let return_to = self.return_to.clone();
+        let return_to = Arc::clone(&self.0);
         let loan = Arc::new(Loan { chunks, return_to });
         let lent = (0..loan.chunks.len()).map(|at| {
             let loan = Arc::clone(&loan);
             Bytes::from_owner(LentChunk { loan, at })
         });
         lent.collect()
-    }
-}
-
-impl LoanReceiver {
-    /// Drops returned chunks until the lender and all loans are gone.
-    pub async fn serve(self) {
-        while let Ok(chunks) = across(self.0.recv_async()).await {
-            chunks.free();
-        }
     }
 }
 
@@ -117,6 +100,11 @@ mod tests {
         }
     }
 
+    fn lender() -> (Lender, std::sync::mpsc::Receiver<ReturningChunks>) {
+        let (sender, returned) = std::sync::mpsc::channel();
+        (Lender::new(move |it| drop(sender.send(it))), returned)
+    }
+
     fn page(len: usize) -> (Rc<Vec<u8>>, Bytes) {
         let page = Rc::new(vec![5; len]);
         let shared = share(Page(Rc::clone(&page)));
@@ -125,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_lent_page_is_read_remotely_and_dropped_by_its_owner() {
-        let (lender, returned) = Lender::new();
+        let (lender, returned) = lender();
         let (page, shared) = page(MIN_LOAN_BYTES);
         let lent = lender.lend(vec![shared.slice(..100), shared]);
         assert_eq!(lent[1].as_ptr(), page.as_ptr());
@@ -145,25 +133,25 @@ mod tests {
             2,
             "the return of the page is pending"
         );
-        returned.0.try_recv().unwrap().free();
+        returned.try_recv().unwrap().free();
         assert_eq!(Rc::strong_count(&page), 1);
     }
 
     #[test]
     fn small_chunks_are_copied_instead_of_lent() {
-        let (lender, returned) = Lender::new();
+        let (lender, returned) = lender();
         let (page, shared) = page(MIN_LOAN_BYTES - 1);
         let lent = lender.lend(vec![shared.slice(..10), shared.slice(10..)]);
         drop(shared);
         assert_eq!((lent.len(), lent[0].len()), (1, MIN_LOAN_BYTES - 1));
         assert_eq!(Rc::strong_count(&page), 1);
-        assert!(returned.0.is_empty());
+        assert!(returned.try_recv().is_err());
         assert!(lender.lend(Vec::new()).is_empty());
     }
 
     #[test]
     fn chunks_returned_to_an_ended_shard_are_leaked() {
-        let (lender, returned) = Lender::new();
+        let (lender, returned) = lender();
         let ((early, first), (late, second)) = (page(MIN_LOAN_BYTES), page(MIN_LOAN_BYTES));
         let (first, second) = (lender.lend(vec![first]), lender.lend(vec![second]));
         std::thread::spawn(move || drop(first)).join().unwrap();

@@ -26,6 +26,7 @@ use super::mesh::Work;
 use super::port::{Port, Ports};
 use crate::join::now_or_never;
 use crate::metrics::Counter;
+use crate::pages::lent::Lender;
 
 /// The mailboxes of all shards of a broker.
 #[derive(Clone)]
@@ -68,6 +69,18 @@ impl Exchange {
             false => self.outbox.borrow_mut().push(to, Box::new(work)),
         }
         self.task.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Creates the lender of this shard's pages. A loan can end on any thread, so its return needs
+    /// no outbox.
+    pub(super) fn lender(&self) -> Lender {
+        // A mailbox can hold loans, so they must not keep it alive.
+        let (mailboxes, owner) = (Arc::downgrade(&self.mailboxes.0), self.shard_id);
+        Lender::new(move |chunks| {
+            if let Some(mailboxes) = mailboxes.upgrade() {
+                mailboxes[usize::from(owner.0)].deliver(&mut vec![Box::new(|_| chunks.free())]);
+            }
+        })
     }
 
     /// Returns the number of items that wait for this shard.

@@ -39,7 +39,6 @@ use crate::audit::{Audit, AuditFile};
 use crate::clock::{BrokerClock, ShardClock};
 use crate::join::JoinAll;
 use crate::metrics::ShardMetrics;
-use crate::pages::lent::Lender;
 use crate::partition::replicas::Throttle;
 use crate::partition::{DirectoryParts, Partition};
 use crate::peers::Peers;
@@ -120,7 +119,6 @@ impl Shard {
     pub fn build(parts: ShardParts) -> Rc<Self> {
         let metrics = ShardMetrics::new(parts.id);
         let (mesh, messages) = parts.mesh_endpoint.attach(metrics.clone());
-        let (lender, returned) = Lender::new();
         let config = parts.config;
         let (budgets, spinner) = (
             ShardBudgets::new(&config),
@@ -171,8 +169,8 @@ impl Shard {
             controller: parts.controller,
             producer_ids: ProducerIds::default(),
             mesh,
+            lender: parts.exchange.lender(),
             exchange: parts.exchange,
-            lender,
             budgets,
             audit: Rc::new(Audit::new(metrics.clone(), parts.audit_file)),
             metrics,
@@ -205,7 +203,6 @@ impl Shard {
         let serving = inbox::serve(Rc::clone(&shard), messages);
         shard.spawn(named(Work::Inbox, serving));
         shard.spawn(named(Work::Inbox, Exchange::serve(Rc::clone(&shard))));
-        shard.spawn(named(Work::Returns, returned.serve()));
         shard
     }
 

@@ -68,7 +68,8 @@ impl<T> Mailbox<T> {
         self.state().items.len()
     }
 
-    fn deliver(&self, items: &mut Vec<T>) {
+    /// Adds items from any thread, and wakes the receiver.
+    pub fn deliver(&self, items: &mut Vec<T>) {
         let mut state = self.state();
         state.items.append(items);
         let receiver = state.receiver.take();
