@@ -1,9 +1,10 @@
 //! QUIC, TCP and HTTP on a shard.
 //!
-//! - [`runtime`]: the quinn runtime, timer and UDP socket of one shard.
+//! - [`quic`]: quinn's state machine, driven on one thread.
+//! - [`runtime`]: the UDP socket, timers and time slices of one shard.
 //! - [`steering`]: one UDP port with a socket per shard. The kernel routes each datagram by
 //!   connection id, and shards forward misrouted ones.
-//! - [`endpoint`]: a shard's QUIC endpoint with its limits, and the client endpoint.
+//! - [`endpoint`]: a shard's QUIC endpoint with its limits, and the endpoint for its peers.
 //! - [`tcp`]: TCP listeners that share a port, and single-copy connections.
 //! - [`tls`]: the broker's certificate, the keys derived from it, and authentication between
 //!   brokers.
@@ -22,6 +23,7 @@ mod bind;
 pub mod endpoint;
 pub mod http;
 pub mod pauses;
+pub mod quic;
 pub mod runtime;
 pub mod steering;
 pub mod task_watch;
@@ -33,7 +35,7 @@ pub mod transport;
 pub use bind::{BindError, bind_tcp, retry_bind};
 pub use endpoint::{
     ConnectionLimits, EndpointCounters, EndpointOptions, ShardEndpoint, TransportLimits,
-    client_endpoint, outgoing_endpoint,
+    outgoing_endpoint,
 };
 pub use runtime::{
     DatagramCounters, PREEMPTION_TIMER, ShardRuntime, Spinner, TimeSlice, WaitEstimate,

@@ -13,4 +13,5 @@ mod port_change;
 mod restart;
 mod speed;
 mod steering;
+mod streams;
 mod support;

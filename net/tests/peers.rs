@@ -72,7 +72,7 @@ impl StubBroker {
             let accept = spawn(Class::Foreground, async move {
                 while let Some(connection) = accepting.accept().await {
                     sender.send(authenticated_peer(&connection)).unwrap();
-                    spawn(Class::Foreground, support::echo(connection.into())).detach();
+                    spawn(Class::Foreground, support::echo(connection)).detach();
                 }
             });
             let _ = stopped.recv_async().await;
@@ -108,25 +108,24 @@ fn connect(
     let mut config = ClientConfig::new(caller.client());
     config.transport_config(Arc::new(TransportLimits::peer().to_quinn()));
     support::ClientExecutor::run(move || async move {
-        let endpoint = millrace_net::client_endpoint((Ipv4Addr::LOCALHOST, 0).into(), config);
-        let endpoint = endpoint.unwrap();
+        let bind = (Ipv4Addr::LOCALHOST, 0).into();
+        let endpoint = millrace_net::outgoing_endpoint(bind, Duration::ZERO).unwrap();
         let connection = endpoint
-            .connect(addr, &expected.to_string())
+            .connect(config, addr, &expected.to_string())
             .unwrap()
             .await?;
         // A rejected caller sees the error only when it sends data.
         let (mut send, mut receive) = connection.open_bi().await?;
         let exchange = async {
-            send.write_all(b"hello").await.ok()?;
+            send.write_chunk("hello".into()).await.ok()?;
             send.finish().ok()?;
-            receive.read_to_end(5).await.ok()
+            receive.read_chunk(usize::MAX).await.ok()?
         };
         match exchange.await {
             Some(echo) => {
-                assert_eq!(echo, b"hello");
-                let verified_name = authenticated_peer(&connection.clone().into());
-                connection.close(0_u32.into(), b"");
-                endpoint.wait_idle().await;
+                assert_eq!(echo, "hello");
+                let verified_name = authenticated_peer(&connection);
+                endpoint.close(b"").await;
                 Ok(verified_name)
             }
             None => Err(connection.closed().await),

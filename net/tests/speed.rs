@@ -124,7 +124,7 @@ fn run(case: Case, measure: impl AsyncFnOnce(Case, Connection) + Send + 'static)
         })
         .unwrap();
         let connection = endpoint.accept().await.unwrap();
-        spawn(Class::Foreground, serve(connection.into())).detach();
+        spawn(Class::Foreground, serve(connection)).detach();
         stopped.recv_async().await.ok();
         let cpu = support::thread_cpu();
         let datagrams = endpoint.datagrams();
@@ -153,13 +153,12 @@ fn run(case: Case, measure: impl AsyncFnOnce(Case, Connection) + Send + 'static)
 }
 
 /// Echoes streams that start with 1. Discards those that start with 0 and reports their end.
-async fn serve(connection: Connection) {
+async fn serve(connection: millrace_net::transport::Connection) {
     while let Ok((mut send, mut receive)) = connection.accept_bi().await {
-        let mut kind = [0];
-        receive.read_exact(&mut kind).await.unwrap();
-        while let Ok(Some(chunk)) = receive.read_chunk(usize::MAX, true).await {
+        let kind = receive.read_chunk(1).await.unwrap().unwrap();
+        while let Ok(Some(chunk)) = receive.read_chunk(usize::MAX).await {
             if kind[0] == 1 {
-                send.write_chunk(chunk.bytes).await.unwrap();
+                send.write_chunk(chunk).await.unwrap();
             }
         }
         send.finish().ok();

@@ -269,8 +269,8 @@ async fn stream(
     match service[0] {
         code if code == Service::Discard as u8 => {
             let (before, mut bytes) = (thread_time(), 0);
-            while let Some(chunk) = receive.read_chunk(SHARD_READ_BYTES, true).await? {
-                bytes += chunk.bytes.len();
+            while let Some(chunk) = receive.read_chunk(SHARD_READ_BYTES).await? {
+                bytes += chunk.len();
             }
             sender.send(per_gb(thread_time() - before, bytes))?;
         }
@@ -287,8 +287,8 @@ async fn stream(
             sender.send(per_gb(thread_time() - before, bytes))?;
         }
         _ => {
-            while let Some(chunk) = receive.read_chunk(SHARD_READ_BYTES, true).await? {
-                send.write_chunk(chunk.bytes).await?;
+            while let Some(chunk) = receive.read_chunk(SHARD_READ_BYTES).await? {
+                send.write_chunk(chunk).await?;
             }
         }
     }
@@ -298,8 +298,8 @@ async fn stream(
 
 async fn read_exact(receive: &mut RecvStream, mut buffer: &mut [u8]) -> Result<(), StreamError> {
     while !buffer.is_empty() {
-        let chunk = receive.read_chunk(buffer.len(), true).await?;
-        let bytes = chunk.ok_or("the stream ended early")?.bytes;
+        let chunk = receive.read_chunk(buffer.len()).await?;
+        let bytes = chunk.ok_or("the stream ended early")?;
         buffer[..bytes.len()].copy_from_slice(&bytes);
         buffer = &mut buffer[bytes.len()..];
     }

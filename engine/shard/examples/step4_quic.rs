@@ -103,8 +103,7 @@ async fn produce(setup: Setup, server: Server) -> Result {
         Result::Ok(())
     };
     let receiving = async {
-        let mut bytes = [0; ACK_LEN];
-        while receive.read_exact(&mut bytes).await.is_ok() {
+        while let Some(bytes) = quic::read_array::<ACK_LEN>(&mut receive).await? {
             let expected = Offset(acknowledged.replace(acknowledged.get() + 1));
             assert_eq!(Ack::from_bytes(&bytes).base_offset, expected);
             progress.notify();

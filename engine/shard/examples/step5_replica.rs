@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::Offset;
+use millrace_net::transport::{RecvStream, SendStream};
 use millrace_shard::notice::Notify;
 use millrace_shard::pages::Frames;
 use millrace_shard::pages::local_page::share;
-use quinn::{RecvStream, SendStream};
 use support::histogram::measure;
 use support::log::{DurableLog, frame, read_back};
 use support::quic::{self, FrameStream, Listener, Server};
@@ -82,7 +82,7 @@ async fn lead(setup: Setup, listener: Listener) -> Result {
     or(or(receiving, measuring), sending).await?;
     send.finish()?;
     // The follower ends its half of the stream when it has seen the end of this one.
-    receive.read_to_end(0).await?;
+    while receive.read_chunk(usize::MAX).await?.is_some() {}
     endpoint.shut_down("done", Duration::from_secs(1)).await;
     Ok(())
 }
@@ -105,8 +105,8 @@ async fn send_frames(log: &DurableLog, mut next: Offset, send: &mut SendStream) 
 }
 
 async fn next_report(receive: &mut RecvStream) -> Result<Offset> {
-    let mut bytes = [0; 8];
-    receive.read_exact(&mut bytes).await?;
+    let bytes = quic::read_array(receive).await?;
+    let bytes = bytes.ok_or("the follower has ended its stream")?;
     Ok(Offset(u64::from_le_bytes(bytes)))
 }
 
@@ -127,7 +127,8 @@ async fn follow(setup: Setup, leader: Server) -> Result {
     let reporting = async {
         loop {
             let end = log.log.durable_end();
-            send.write_all(&end.0.to_le_bytes()).await?;
+            send.write_chunk(end.0.to_le_bytes().to_vec().into())
+                .await?;
             log.durable(end.plus(1)).await?;
         }
     };

@@ -8,6 +8,6 @@ mod simulated;
 mod transport;
 
 pub use admission::ConnectionLimits;
-pub use client::{client_endpoint, outgoing_endpoint};
+pub use client::outgoing_endpoint;
 pub use shard::{EndpointCounters, EndpointOptions, ShardEndpoint};
 pub use transport::TransportLimits;

@@ -2,7 +2,8 @@
 
 use super::admission::{Address, AdmissionDecision, ConnectionLimits};
 use super::transport::TransportLimits;
-use crate::runtime::{DatagramCounters, PeerAddresses, ShardRuntime, ShardSocket, add};
+use crate::quic::{Attempt, Endpoint};
+use crate::runtime::{DatagramCounters, ShardSocket, add};
 use crate::steering::{Forwarding, ShardCidGenerator};
 use crate::task_watch::{Work, named};
 use crate::tls::ServerIdentity;
@@ -10,7 +11,7 @@ use crate::transport::Connection;
 use futures_lite::FutureExt;
 use millrace_model::{ErrorCode, ShardId};
 use millrace_runtime::{Class, sleep, spawn};
-use quinn::{ConnectionError, Endpoint, EndpointConfig, Incoming, ServerConfig, VarInt};
+use quinn::{ConnectionError, EndpointConfig, ServerConfig, VarInt};
 use std::cell::Cell;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -113,25 +114,16 @@ impl ShardEndpoint {
     /// # Panics
     /// If called outside a runtime.
     pub fn start(options: EndpointOptions) -> io::Result<Self> {
-        let datagrams = Rc::new(DatagramCounters::default());
         let config = endpoint_config(&options);
         let server = server_config(&options.identity, &options.transport);
         let mut loopback_config = server.clone();
         let transport = &options.transport;
         loopback_config
             .transport_config(Arc::new(transport.to_quinn_for(Ipv4Addr::LOCALHOST.into())));
-        let route = (options.forwarding.shards().get() > 1)
-            .then(|| options.forwarding.start(Rc::clone(&datagrams)));
-        let socket = ShardSocket::new(
-            options.socket,
-            options.spin,
-            route,
-            Rc::clone(&datagrams),
-            PeerAddresses::Plain,
-        )?;
-        let runtime = Arc::new(ShardRuntime::new(options.spin));
-        let socket = Arc::new(socket);
-        let endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?;
+        let forwarding = Some(options.forwarding).filter(|it| it.shards().get() > 1);
+        let socket = ShardSocket::listener(options.socket, options.spin)?;
+        let datagrams = Rc::clone(socket.counters());
+        let endpoint = Endpoint::start(socket, config, Some(server), forwarding);
         let loopback_config = Arc::new(loopback_config);
         let quic = Quic {
             endpoint,
@@ -177,30 +169,13 @@ impl ShardEndpoint {
     pub async fn shut_down(&self, reason: &str, timeout: Duration) {
         match &self.0.backend {
             Backend::Quic(Quic { endpoint, .. }) => {
-                endpoint.close(VarInt::from_u32(0), reason.as_bytes());
-                let timeout = async {
-                    sleep(timeout).await;
-                };
-                endpoint.wait_idle().or(timeout).await;
+                endpoint.close(reason.as_bytes()).or(sleep(timeout)).await;
             }
             #[cfg(feature = "simulated")]
             Backend::Simulated(simulated) => {
                 simulated.close(reason.as_bytes());
                 super::simulated::close_delay().await;
             }
-        }
-    }
-
-    /// Returns quinn's endpoint, for its address and statistics.
-    ///
-    /// # Panics
-    /// In a simulation.
-    #[must_use]
-    pub fn endpoint(&self) -> &Endpoint {
-        match &self.0.backend {
-            Backend::Quic(quic) => &quic.endpoint,
-            #[cfg(feature = "simulated")]
-            Backend::Simulated(_) => panic!("there is no QUIC in a simulation"),
         }
     }
 
@@ -270,8 +245,8 @@ impl Shared {
         spawn(Class::Foreground, named(Work::Quic, future)).detach();
     }
 
-    fn decide(&self, incoming: &Incoming, connections: usize) -> AdmissionDecision {
-        let address = match incoming.remote_address_validated() {
+    fn decide(&self, attempt: &Attempt, connections: usize) -> AdmissionDecision {
+        let address = match attempt.is_validated() {
             true => Address::Validated,
             false => Address::Unvalidated,
         };
@@ -283,7 +258,7 @@ impl Shared {
     /// Completes a handshake, then queues the connection or rejects it.
     async fn handshake(
         &self,
-        incoming: Incoming,
+        attempt: Attempt,
         loopback_config: Arc<ServerConfig>,
         decision: AdmissionDecision,
     ) {
@@ -291,12 +266,8 @@ impl Shared {
             sleep(self.limits.get().handshake_timeout).await;
             Err(ConnectionError::TimedOut)
         };
-        let address = incoming.remote_address();
-        let accepted = match address.ip().is_loopback() {
-            true => incoming.accept_with(loopback_config),
-            false => incoming.accept(),
-        };
-        let established = async { accepted?.await };
+        let address = attempt.remote_address();
+        let established = attempt.accept(address.ip().is_loopback().then_some(loopback_config));
         match established.or(timeout).await {
             Ok(connection) if decision == AdmissionDecision::Reject => {
                 add(&self.counters.rejected, 1);
@@ -306,10 +277,7 @@ impl Shared {
             }
             Ok(connection) => {
                 add(&self.counters.accepted, 1);
-                self.established_sender
-                    .send_async(connection.into())
-                    .await
-                    .ok();
+                self.established_sender.send_async(connection).await.ok();
             }
             Err(ConnectionError::TimedOut) => add(&self.counters.timed_out, 1),
             Err(error) => {
@@ -330,7 +298,7 @@ impl Shared {
         }
     }
 
-    fn reject(&self, connection: &quinn::Connection) {
+    fn reject(&self, connection: &Connection) {
         let code = millrace_wire::reset_code(ErrorCode::ThrottlingQuotaExceeded);
         let limit = self.limits.get().connections;
         let reason = format!("this shard has reached its limit of {limit} connections");
@@ -340,17 +308,12 @@ impl Shared {
 
 /// Admits or rejects connection attempts until the endpoint is closed.
 async fn admit(shared: Rc<Shared>, quic: Quic) {
-    while let Some(incoming) = quic.endpoint.accept().await {
-        match shared.decide(&incoming, quic.endpoint.open_connections()) {
-            AdmissionDecision::Postpone => {
-                add(&shared.counters.postponed, 1);
-                incoming.ignore();
-            }
+    while let Some(attempt) = quic.endpoint.next_attempt().await {
+        match shared.decide(&attempt, quic.endpoint.open_connections()) {
+            AdmissionDecision::Postpone => add(&shared.counters.postponed, 1),
             AdmissionDecision::Retry => {
                 add(&shared.counters.retried, 1);
-                incoming
-                    .retry()
-                    .expect("an unvalidated address can be sent a retry packet");
+                attempt.retry();
             }
             decision => {
                 // Count the handshake now, because the next attempt is checked before the task
@@ -360,7 +323,7 @@ async fn admit(shared: Rc<Shared>, quic: Quic) {
                 let loopback_config = Arc::clone(&quic.loopback_config);
                 shared.spawn(finish_handshake(
                     Rc::clone(&shared),
-                    incoming,
+                    attempt,
                     loopback_config,
                     decision,
                 ));
@@ -371,11 +334,11 @@ async fn admit(shared: Rc<Shared>, quic: Quic) {
 
 async fn finish_handshake(
     shared: Rc<Shared>,
-    incoming: Incoming,
+    attempt: Attempt,
     loopback_config: Arc<ServerConfig>,
     decision: AdmissionDecision,
 ) {
-    shared.handshake(incoming, loopback_config, decision).await;
+    shared.handshake(attempt, loopback_config, decision).await;
     let handshakes = &shared.counters.handshakes;
     handshakes.set(handshakes.get() - 1);
 }

@@ -17,7 +17,7 @@ const QUEUES: usize = 31;
 /// Maximum messages in a queue: as many as the socket reads in one turn.
 const MAX_QUEUED: usize = 512;
 
-/// Turns for which a message is kept. Its data passes the connection's task and then the stream's.
+/// Turns for which a message is kept. Its stream's task may yield before it reads.
 const RETAINED_TURNS: u64 = 3;
 
 /// The minimum size of a packet's header and tag and of a stream frame's header.

@@ -1,7 +1,8 @@
-//! Runs quinn on a shard.
+//! A shard's UDP socket, timers and time slices.
 //!
-//! [`ShardRuntime`] provides quinn with tasks, timers and a UDP socket. quinn-udp drives the socket
-//! (GSO, GRO, ECN), and [`millrace_runtime`] reports its readiness.
+//! quinn-udp sends (GSO, ECN), and [`millrace_runtime`] reports readiness. The broker's endpoints in
+//! [`crate::quic`] use these parts directly. [`ShardRuntime`] offers them to quinn's asynchronous
+//! types, for a Rust client on glommio.
 //!
 //! Invariant: all values stay on the thread that created them. quinn's `Send` bounds are met by
 //! asserting the thread on each access.
@@ -9,6 +10,7 @@
 //! Invariant: an idle endpoint causes no wake-ups, because nothing here runs periodically.
 
 mod arrivals;
+mod client_socket;
 mod counters;
 mod receive;
 mod send_turns;
@@ -17,17 +19,18 @@ mod spin;
 mod thread_bound;
 mod time_slice;
 mod timer;
-mod train;
 mod wait_estimate;
 
 pub use arrivals::chunk_arrival;
 pub use counters::DatagramCounters;
 pub(crate) use counters::add;
 pub use millrace_runtime::PREEMPTION_TIMER;
-pub(crate) use socket::{PeerAddresses, ShardSocket};
+pub(crate) use receive::{RECEIVE_BATCH, ReceiveBuffers};
+pub(crate) use socket::{ShardSocket, Writability};
 pub use spin::Spinner;
 pub(crate) use thread_bound::ThreadBound;
 pub use time_slice::TimeSlice;
+pub(crate) use timer::ShardTimer;
 pub use wait_estimate::WaitEstimate;
 
 use crate::task_watch::{Work, named};
@@ -36,7 +39,6 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -74,18 +76,15 @@ impl Default for ShardRuntime {
 
 impl Runtime for ShardRuntime {
     fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        Box::pin(timer::ShardTimer::new(deadline))
+        Box::pin(ShardTimer::new(deadline))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        let task = socket::joining_transmits(future);
-        spawn(Class::Foreground, named(Work::Quic, task)).detach();
+        spawn(Class::Foreground, named(Work::Quic, future)).detach();
     }
 
     fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        let counters = Rc::new(DatagramCounters::default());
-        let addresses = PeerAddresses::Mapped;
-        let socket = ShardSocket::new(socket, self.spin, None, counters, addresses)?;
-        Ok(Arc::new(socket))
+        let socket = ThreadBound::new(ShardSocket::new(socket, self.spin)?);
+        Ok(Arc::new(client_socket::ClientSocket(socket)))
     }
 }

@@ -29,7 +29,7 @@ pub(super) struct SendTurns {
     sent: Cell<usize>,
     waiting: RefCell<VecDeque<Rc<Sender>>>,
     is_scheduling: Cell<bool>,
-    /// The connection that was admitted last. quinn sends right after it has polled.
+    /// The connection that was admitted last, which sends right after it has polled.
     current: Cell<Option<Rc<Sender>>>,
 }
 

@@ -13,7 +13,7 @@ use std::time::Instant;
 /// re-registered then. An idle connection therefore costs one early wake-up after its last packet,
 /// and a busy one needs no timer work per packet.
 #[derive(Debug)]
-pub(super) struct ShardTimer {
+pub(crate) struct ShardTimer {
     deadline: Instant,
     registration: ThreadBound<Option<Registration>>,
 }
@@ -27,7 +27,7 @@ struct Registration {
 }
 
 impl ShardTimer {
-    pub(super) fn new(deadline: Instant) -> Self {
+    pub(crate) fn new(deadline: Instant) -> Self {
         Self {
             deadline,
             registration: ThreadBound::new(None),

@@ -14,7 +14,7 @@ mod group;
 
 pub use cid::{CID_LEN, ShardCidGenerator, initial_cid_for, initial_cid_for_first_shard, shard_of};
 pub use forward::Forwarding;
-pub(crate) use forward::Route;
+pub(crate) use forward::{Forwarded, Router};
 pub use group::{
     Buffers, RECEIVE_BUFFER, SEND_BUFFER, SocketGroup, SocketOptions, Steering, bind_group,
 };

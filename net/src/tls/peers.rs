@@ -161,7 +161,7 @@ impl PeerIdentity {
     }
 
     /// Returns the configuration for connecting to peers. Pass the peer's [`PeerName`] as the
-    /// server name to [`quinn::Endpoint::connect_with`].
+    /// server name to [`crate::quic::Endpoint::connect`].
     #[must_use]
     pub fn client(&self) -> Arc<QuicClientConfig> {
         // The lock guards a single assignment, which cannot panic.

@@ -10,23 +10,20 @@ use millrace_model::ShardId;
 use millrace_runtime::simulated::{self, network};
 use quinn::crypto::ExportKeyingMaterialError;
 use quinn::{
-    ApplicationClose, Chunk, ConnectionError, ConnectionStats, ReadError, StoppedError, VarInt,
-    WriteError,
+    ApplicationClose, ClosedStream, ConnectionError, ConnectionStats, ReadError, StoppedError,
+    VarInt, WriteError,
 };
+
+use crate::quic;
 
 /// Maximum bytes that [`RecvStream::read_chunks`] returns from a simulated stream.
 const SIMULATED_CHUNK_LEN: usize = 256 << 10;
-
-/// The error for a stream that has already ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the stream has ended")]
-pub struct ClosedStream;
 
 /// One end of a connection.
 #[derive(Clone, Debug)]
 pub enum Connection {
     /// A QUIC connection.
-    Quic(quinn::Connection),
+    Quic(quic::Connection),
     /// A simulated connection.
     Simulated(network::Connection),
 }
@@ -35,7 +32,7 @@ pub enum Connection {
 #[derive(Debug)]
 pub enum SendStream {
     /// A QUIC stream.
-    Quic(quinn::SendStream),
+    Quic(quic::SendStream),
     /// A simulated stream.
     Simulated(network::Outgoing),
 }
@@ -44,7 +41,7 @@ pub enum SendStream {
 #[derive(Debug)]
 pub enum RecvStream {
     /// A QUIC stream.
-    Quic(quinn::RecvStream),
+    Quic(quic::RecvStream),
     /// A simulated stream.
     Simulated(network::Incoming),
 }
@@ -263,7 +260,7 @@ impl SendStream {
     /// The stream has already ended.
     pub fn set_priority(&self, priority: i32) -> Result<(), ClosedStream> {
         match self {
-            Self::Quic(quic) => quic.set_priority(priority).map_err(|_| ClosedStream),
+            Self::Quic(quic) => quic.set_priority(priority),
             Self::Simulated(_) => Ok(()),
         }
     }
@@ -274,8 +271,11 @@ impl SendStream {
     /// The stream has already ended.
     pub fn finish(&mut self) -> Result<(), ClosedStream> {
         match self {
-            Self::Quic(quic) => quic.finish().map_err(|_| ClosedStream),
-            Self::Simulated(simulated) => simulated.finish().then_some(()).ok_or(ClosedStream),
+            Self::Quic(quic) => quic.finish(),
+            Self::Simulated(simulated) => simulated
+                .finish()
+                .then_some(())
+                .ok_or_else(ClosedStream::default),
         }
     }
 
@@ -285,10 +285,10 @@ impl SendStream {
     /// The stream has already ended.
     pub fn reset(&mut self, code: VarInt) -> Result<(), ClosedStream> {
         match self {
-            Self::Quic(quic) => quic.reset(code).map_err(|_| ClosedStream),
+            Self::Quic(quic) => quic.reset(code),
             Self::Simulated(simulated) => {
                 let was_open = simulated.reset(code.into_inner());
-                was_open.then_some(()).ok_or(ClosedStream)
+                was_open.then_some(()).ok_or_else(ClosedStream::default)
             }
         }
     }
@@ -317,15 +317,11 @@ impl RecvStream {
     ///
     /// # Errors
     /// The stream was reset or the connection is lost.
-    pub async fn read_chunk(
-        &mut self,
-        len: usize,
-        ordered: bool,
-    ) -> Result<Option<Chunk>, ReadError> {
+    pub async fn read_chunk(&mut self, len: usize) -> Result<Option<Bytes>, ReadError> {
         match self {
-            Self::Quic(quic) => quic.read_chunk(len, ordered).await,
+            Self::Quic(quic) => quic.read_chunk(len).await,
             Self::Simulated(simulated) => match simulated.read(len).await {
-                Ok(bytes) => Ok(bytes.map(|bytes| Chunk { offset: 0, bytes })),
+                Ok(bytes) => Ok(bytes),
                 Err(network::StreamReadError::Reset(code)) => Err(ReadError::Reset(code_of(code))),
                 Err(network::StreamReadError::Lost(reason)) => {
                     Err(ReadError::ConnectionLost(connection_error(reason)))
@@ -342,10 +338,10 @@ impl RecvStream {
         if let Self::Quic(quic) = self {
             return quic.read_chunks(chunks).await;
         }
-        let Some(chunk) = self.read_chunk(SIMULATED_CHUNK_LEN, true).await? else {
+        let Some(chunk) = self.read_chunk(SIMULATED_CHUNK_LEN).await? else {
             return Ok(None);
         };
-        chunks[0] = chunk.bytes;
+        chunks[0] = chunk;
         Ok(Some(1))
     }
 
@@ -355,28 +351,11 @@ impl RecvStream {
     /// The stream has already ended.
     pub fn stop(&mut self, code: VarInt) -> Result<(), ClosedStream> {
         match self {
-            Self::Quic(quic) => quic.stop(code).map_err(|_| ClosedStream),
+            Self::Quic(quic) => quic.stop(code),
             Self::Simulated(simulated) => {
                 simulated.stop(code.into_inner());
                 Ok(())
             }
-        }
-    }
-}
-
-impl From<quinn::Connection> for Connection {
-    fn from(quic: quinn::Connection) -> Self {
-        Self::Quic(quic)
-    }
-}
-
-impl From<Connection> for quinn::Connection {
-    /// # Panics
-    /// If the connection is simulated.
-    fn from(connection: Connection) -> Self {
-        match connection {
-            Connection::Quic(quic) => quic,
-            Connection::Simulated(_) => panic!("there is no QUIC in a simulation"),
         }
     }
 }

@@ -10,12 +10,12 @@
 
 use millrace_model::{ShardCount, ShardId};
 use millrace_net::{
-    ConnectionLimits, EndpointOptions, Forwarding, ServerIdentity, ShardEndpoint, SocketGroup,
-    SocketOptions, TransportLimits, bind_group,
+    ConnectionLimits, EndpointOptions, Forwarding, ServerIdentity, ShardEndpoint, ShardRuntime,
+    SocketGroup, SocketOptions, TransportLimits, bind_group, transport,
 };
 use millrace_runtime::{Class, Kind, RunningShard, StartOptions, spawn};
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{ClientConfig, Connection, Endpoint};
+use quinn::{ClientConfig, Connection, Endpoint, EndpointConfig};
 use rustls::pki_types::pem::PemObject;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -192,7 +192,7 @@ async fn serve(endpoint: ShardEndpoint, requests: flume::Receiver<flume::Sender<
     let accepting = endpoint.clone();
     let _accepting = spawn(Class::Foreground, async move {
         while let Some(connection) = accepting.accept().await {
-            spawn(Class::Foreground, echo(connection.into())).detach();
+            spawn(Class::Foreground, echo(connection)).detach();
         }
     });
     while let Ok(response) = requests.recv_async().await {
@@ -203,11 +203,11 @@ async fn serve(endpoint: ShardEndpoint, requests: flume::Receiver<flume::Sender<
         .await;
 }
 
-pub async fn echo(connection: Connection) {
+pub async fn echo(connection: transport::Connection) {
     while let Ok((mut send, mut receive)) = connection.accept_bi().await {
         spawn(Class::Foreground, async move {
-            while let Ok(Some(chunk)) = receive.read_chunk(usize::MAX, true).await {
-                if send.write_chunk(chunk.bytes).await.is_err() {
+            while let Ok(Some(chunk)) = receive.read_chunk(usize::MAX).await {
+                if send.write_chunk(chunk).await.is_err() {
                     return;
                 }
             }
@@ -265,9 +265,19 @@ impl ClientExecutor {
     }
 }
 
-/// A client's endpoint on loopback that trusts the certificate in a file.
+/// A client's endpoint on loopback that trusts the certificate in a file. It has quinn's own
+/// asynchronous types, as the Rust client does.
 pub fn client(trust: &Path) -> Endpoint {
-    millrace_net::client_endpoint((Ipv4Addr::LOCALHOST, 0).into(), client_config(trust)).unwrap()
+    let address = (Ipv4Addr::LOCALHOST, 0).into();
+    let mut group = bind_group(address, shards(1), &SocketOptions::default()).unwrap();
+    let mut config = EndpointConfig::default();
+    config
+        .max_udp_payload_size(millrace_wire::MAX_DATAGRAM_LEN)
+        .unwrap();
+    let runtime = Arc::new(ShardRuntime::default());
+    let mut endpoint = Endpoint::new(config, None, group.sockets.remove(0), runtime).unwrap();
+    endpoint.set_default_client_config(client_config(trust));
+    endpoint
 }
 
 pub fn client_config(trust: &Path) -> ClientConfig {

@@ -137,14 +137,17 @@ pub const MAX_RECEIVED_TRAIN: usize = (u16::MAX as usize).div_ceil(MAX_DATAGRAM_
 /// should take one round trip.
 pub const INITIAL_CONGESTION_WINDOW: u64 = 256 << 10;
 
-/// Maximum number of packets that quinn passes to its socket at once.
+/// Maximum number of packets that quinn's asynchronous types pass to their socket at once.
 pub const MAX_TRAIN_PACKETS: usize = 10;
+
+/// Maximum bytes that are passed to a socket at once.
+pub const MAX_TRAIN_LEN: usize = MAX_TRAIN_PACKETS * MAX_DATAGRAM_LEN as usize;
 
 /// Headers of Ethernet, IPv6 and UDP.
 const MAX_HEADERS_LEN: usize = 14 + 40 + 8;
 
 const _: () = assert!(
-    MAX_TRAIN_PACKETS * MAX_DATAGRAM_LEN as usize + MAX_HEADERS_LEN < 1 << 16,
+    MAX_TRAIN_LEN + MAX_HEADERS_LEN < 1 << 16,
     "a batch of maximum-size packets fits in one segmentation offload buffer"
 );
 

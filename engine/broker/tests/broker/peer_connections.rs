@@ -161,7 +161,7 @@ async fn serve_stream(
 ) -> Option<()> {
     let mut reader = MessageReader::default();
     while reader.preface().unwrap().is_none() {
-        reader.push(recv.read_chunk(1 << 16, true).await.ok()??.bytes);
+        reader.push(recv.read_chunk(1 << 16).await.ok()??);
     }
     match reader.preface().unwrap().unwrap().kind {
         StreamKind::Control => {
@@ -192,7 +192,7 @@ async fn serve_stream(
                     }
                     sender.send((open.broker, message)).unwrap();
                 }
-                reader.push(recv.read_chunk(1 << 16, true).await.ok()??.bytes);
+                reader.push(recv.read_chunk(1 << 16).await.ok()??);
             }
         }
         kind => panic!("a {kind:?} stream"),
@@ -207,7 +207,7 @@ async fn message<M: millrace_wire::Message>(
         if let Some(message) = reader.message().unwrap() {
             return Some(message);
         }
-        reader.push(recv.read_chunk(1 << 16, true).await.ok()??.bytes);
+        reader.push(recv.read_chunk(1 << 16).await.ok()??);
     }
 }
 

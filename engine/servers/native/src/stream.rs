@@ -111,17 +111,17 @@ impl Incoming {
 
     /// Reads the next chunk, or returns `None` at the end of the stream.
     pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>, AbortReason> {
-        let read = async { Ok(self.stream.read_chunk(READ_LEN, true).await?) };
+        let read = async { Ok(self.stream.read_chunk(READ_LEN).await?) };
         let stalled = async { Err(AbortReason::Reset(self.watch.stalled().await)) };
         let chunk = or(read, stalled).await?;
         Ok(chunk.map(|chunk| {
-            self.watch.record_transferred(chunk.bytes.len());
-            self.arrival = chunk_arrival(self.peer, chunk.bytes.len());
+            self.watch.record_transferred(chunk.len());
+            self.arrival = chunk_arrival(self.peer, chunk.len());
             if self.arrival.is_none() {
                 // The client may have a new address.
                 self.peer = self.connection.remote_address();
             }
-            chunk.bytes
+            chunk
         }))
     }
 

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_model::{MAX_FRAME_LEN, ShardCount};
+use millrace_net::transport::{Connection, RecvStream};
 use millrace_net::{
-    ConnectionLimits, EndpointOptions, Forwarding, ServerIdentity, ShardEndpoint, ShardRuntime,
-    SocketOptions, TransportLimits, bind_group, outgoing_endpoint,
+    ConnectionLimits, EndpointOptions, Forwarding, ServerIdentity, ShardEndpoint, SocketOptions,
+    TransportLimits, bind_group, outgoing_endpoint,
 };
 use millrace_wire::{ChunkQueue, FrameReader};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::rustls::pki_types::CertificateDer;
 use quinn::rustls::pki_types::pem::PemObject as _;
-use quinn::{ClientConfig, Connection, RecvStream, rustls};
+use quinn::{ClientConfig, rustls};
 
 use super::log::LOG_ID;
 use super::{Result, Setup};
@@ -59,8 +60,6 @@ impl Listener {
             spin: Duration::ZERO,
         })?;
         let connection = endpoint.accept().await.ok_or("the endpoint has closed")?;
-        #[allow(clippy::useless_conversion, reason = "tests build a wrapper of it")]
-        let connection = connection.into();
         Ok((endpoint, connection))
     }
 }
@@ -79,11 +78,23 @@ impl Server {
         let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
         let transport = TransportLimits::client().to_quinn_for(self.address.ip());
         config.transport_config(Arc::new(transport));
-        let without_spinning = ShardRuntime::new(Duration::ZERO);
-        let endpoint = outgoing_endpoint(ANY_LOCAL_PORT.into(), without_spinning)?;
-        let connecting = endpoint.connect_with(config, self.address, "localhost")?;
+        let endpoint = outgoing_endpoint(ANY_LOCAL_PORT.into(), Duration::ZERO)?;
+        let connecting = endpoint.connect(config, self.address, "localhost")?;
         Ok(connecting.await?)
     }
+}
+
+/// Returns the next `N` bytes of a stream, or `None` at its end.
+pub(crate) async fn read_array<const N: usize>(stream: &mut RecvStream) -> Result<Option<[u8; N]>> {
+    let (mut bytes, mut len) = ([0; N], 0);
+    while len < N {
+        let Some(chunk) = stream.read_chunk(N - len).await? else {
+            return Ok(None);
+        };
+        bytes[len..][..chunk.len()].copy_from_slice(&chunk);
+        len += chunk.len();
+    }
+    Ok(Some(bytes))
 }
 
 /// A stream of frames.
@@ -105,8 +116,8 @@ impl FrameStream {
             if let Some(frame) = self.reader.take_frame() {
                 return Ok(Some(frame));
             }
-            match self.stream.read_chunk(usize::MAX, true).await? {
-                Some(chunk) => self.reader.push(chunk.bytes),
+            match self.stream.read_chunk(usize::MAX).await? {
+                Some(chunk) => self.reader.push(chunk),
                 None if self.reader.pending_bytes() == 0 => return Ok(None),
                 None => return Err("the stream ends within a frame".into()),
             }

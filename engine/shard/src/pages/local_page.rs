@@ -1,8 +1,7 @@
 //! Passes a slice of a shard's page to quinn by reference.
 //!
-//! Pages use a non-atomic reference count, so they must not leave their thread. quinn's types
-//! require `Send` because quinn can run on many threads, but here it runs on the shard's own
-//! executor.
+//! Pages use a non-atomic reference count, so they must not leave their thread. quinn takes
+//! [`Bytes`], which must be `Send`, but the connection that holds them stays on the shard.
 
 use bytes::Bytes;
 use millrace_runtime::{ExecutorId, executor_id};

@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{BrokerId, ShardId};
+use millrace_net::quic::Endpoint;
 use millrace_net::tls::PeerFault;
 use millrace_net::transport::Connection;
 use millrace_net::{TransportLimits, outgoing_endpoint};
 use millrace_runtime::sleep;
 use millrace_wire::PeerName;
-use quinn::{ClientConfig, Endpoint};
+use quinn::ClientConfig;
 
 use super::addresses::InitialCidGenerator;
 use super::{PeerError, Peers};
@@ -126,18 +127,17 @@ impl Peers {
         };
         let connecting = self
             .endpoint(address)?
-            .connect_with(config, address, &target.name.to_string())
+            .connect(config, address, &target.name.to_string())
             .map_err(|error| unreachable(error.to_string()))?;
         let connected = connecting.await;
-        let connection = connected.map_err(|error| match PeerFault::from_error(&error) {
+        connected.map_err(|error| match PeerFault::from_error(&error) {
             Some(fault) => PeerError::Certificate {
                 broker,
                 address,
                 fault,
             },
             None => unreachable(error.to_string()),
-        })?;
-        Ok(connection.into())
+        })
     }
 
     /// Connects in the simulated network.
@@ -173,7 +173,7 @@ impl Peers {
         if let Some(endpoint) = cell.get() {
             return Ok(endpoint);
         }
-        let endpoint = outgoing_endpoint(wildcard, self.0.runtime.clone());
+        let endpoint = outgoing_endpoint(wildcard, self.0.spin);
         let endpoint = endpoint.map_err(|error| PeerError::Socket(error.to_string()))?;
         Ok(cell.get_or_init(|| endpoint))
     }

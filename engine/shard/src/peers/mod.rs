@@ -44,14 +44,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ClusterId, ShardId};
+use millrace_net::quic::Endpoint;
 use millrace_net::task_watch::{Work, named};
 use millrace_net::tls::{PeerFault, TlsError};
 use millrace_net::transport::Connection;
-use millrace_net::{PeerIdentity, ShardRuntime, authenticated_peer};
+use millrace_net::{PeerIdentity, authenticated_peer};
 use millrace_replication::cluster::{Cluster, PeerAddress};
 use millrace_runtime::{Class, spawn};
 use millrace_wire::PeerName;
-use quinn::Endpoint;
 
 use addresses::Addresses;
 use link::Link;
@@ -92,7 +92,7 @@ struct Inner {
     addresses: RefCell<Addresses>,
     links: RefCell<HashMap<(BrokerId, ShardId), Rc<Link>>>,
     resolver: Resolver,
-    runtime: ShardRuntime,
+    spin: Duration,
     v4: OnceCell<Endpoint>,
     v6: OnceCell<Endpoint>,
 }
@@ -168,7 +168,7 @@ impl Peers {
             addresses: RefCell::new(Addresses::new(voters)),
             links: RefCell::default(),
             resolver: Resolver::default(),
-            runtime: ShardRuntime::new(spin),
+            spin,
             v4: OnceCell::new(),
             v6: OnceCell::new(),
         }))

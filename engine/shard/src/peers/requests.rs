@@ -116,8 +116,8 @@ async fn response(recv: &mut RecvStream) -> Result<Response, ResponseError> {
         if let Some(response) = reader.message().map_err(ResponseError::Malformed)? {
             return Ok(response);
         }
-        match recv.read_chunk(READ_LEN, true).await {
-            Ok(Some(chunk)) => reader.push(chunk.bytes),
+        match recv.read_chunk(READ_LEN).await {
+            Ok(Some(chunk)) => reader.push(chunk),
             Ok(None) => return Err(ResponseError::Malformed(reader.cut_short())),
             Err(error) => return Err(ResponseError::Stream(error)),
         }

@@ -71,8 +71,8 @@ pub trait Outgoing {
 
 impl Incoming for RecvStream {
     async fn chunk(&mut self) -> Result<Bytes, StreamEnded> {
-        match self.read_chunk(READ_LEN, true).await {
-            Ok(Some(chunk)) => Ok(chunk.bytes),
+        match self.read_chunk(READ_LEN).await {
+            Ok(Some(chunk)) => Ok(chunk),
             Ok(None) | Err(_) => Err(StreamEnded),
         }
     }
