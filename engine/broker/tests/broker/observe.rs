@@ -2,8 +2,10 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
-use millrace_client::Client;
+use millrace_client::{Client, ConsumerOptions, OffsetSpec};
+use millrace_config::config::JournalUse;
 use millrace_kafka::{ApiVersionsRequest, RequestHeader, encode_request_contiguous};
 use millrace_latency::{ConnectionEntry, ConnectionsDocument, Document, SlowDocument, Stage};
 
@@ -32,6 +34,30 @@ async fn send(client: &Client, topic: &str, count: u32) {
 
 fn count(document: &Document, stage: Stage) -> u64 {
     document.stage(stage).unwrap().count()
+}
+
+/// Each delivery lies within its record's way from the producer to the consumer, however slow that is.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_deliver_stage_omits_the_pauses_between_batches() {
+    for journal in [JournalUse::On, JournalUse::Off] {
+        let rig = Rig::start_with(|config| config.journal = journal);
+        let client = rig.client().await;
+        client.create_topic("t", Some(1), &[]).await.unwrap();
+        let options = ConsumerOptions::new("t").from(OffsetSpec::Latest);
+        let mut consumer = client.consumer(options).await.unwrap();
+        let (producer, mut under_way) = (producer(&client, "t").await, Duration::ZERO);
+        for n in 0..20 {
+            let sent_at = Instant::now();
+            produce(&producer, [n.to_string()]).await;
+            consumer.next().await.unwrap();
+            under_way += sent_at.elapsed();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let document = document(&rig, "");
+        let deliver = document.stage(Stage::Deliver).unwrap();
+        assert!(deliver.count() > 0);
+        assert!(Duration::from_nanos(deliver.sum_ns) <= under_way);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
