@@ -13,7 +13,7 @@ use std::time::Duration;
 /// `spin` after each datagram.
 ///
 /// `bind` is the local address, usually the unspecified address with port 0. All connections of the
-/// endpoint share its socket, and lead to addresses of its family. To reach a specific shard, connect
+/// endpoint share its socket, and lead to addresses of its family that are not IPv4-mapped. To reach a specific shard, connect
 /// with a configuration that has its own `initial_dst_cid_provider`.
 ///
 /// # Errors

@@ -27,8 +27,8 @@ struct Driver {
     state: Rc<State>,
     timer: ShardTimer,
     writability: Writability,
-    /// A train that found the send buffer full. quinn counts it as sent, so dropping it would look
-    /// like congestion.
+    /// A train that waits for its turn or for room in the socket. quinn counts it as sent, so
+    /// dropping it would look like congestion.
     unsent: Option<(Transmit, Vec<u8>)>,
 }
 
@@ -77,25 +77,24 @@ impl Driver {
         let (socket, mut proto) = (self.endpoint.socket(), self.state.proto());
         let (mut buffer, mut sent) = (self.endpoint.send_buffer(), 0);
         while sent < SENT_PER_POLL {
-            if socket.poll_writable(&mut self.writability, cx).is_pending() {
-                return false;
-            }
-            buffer.clear();
             let transmit = if let Some((transmit, bytes)) = self.unsent.take() {
-                buffer.extend(bytes);
+                *buffer = bytes;
                 transmit
             } else {
                 let count = MAX_TRAIN_LEN / usize::from(proto.current_mtu());
-                let count = count.min(socket.max_segments());
-                match proto.poll_transmit(now, count, &mut buffer) {
+                buffer.clear();
+                match proto.poll_transmit(now, count.min(socket.max_segments()), &mut buffer) {
                     Some(transmit) => transmit,
                     None => return false,
                 }
             };
-            match socket.send_in_turn(&datagrams(&transmit, &buffer)) {
-                Ok(()) => sent += transmit.size,
-                Err(_) => self.unsent = Some((transmit, buffer.clone())),
+            let is_admitted = socket.poll_writable(&mut self.writability, cx).is_ready();
+            if !is_admitted || socket.send_in_turn(&datagrams(&transmit, &buffer)).is_err() {
+                self.unsent = Some((transmit, std::mem::take(&mut buffer)));
+                // After a failed send, the next poll starts the wait for room.
+                return is_admitted;
             }
+            sent += transmit.size;
         }
         true
     }

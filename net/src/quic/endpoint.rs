@@ -95,7 +95,7 @@ impl Endpoint {
     /// future abandons it.
     ///
     /// # Errors
-    /// The address, the name or the configuration is invalid.
+    /// The address is IPv4-mapped or invalid, or the name or the configuration is invalid.
     pub fn connect(
         &self,
         config: ClientConfig,
@@ -105,6 +105,9 @@ impl Endpoint {
         impl Future<Output = Result<transport::Connection, ConnectionError>> + use<>,
         ConnectError,
     > {
+        if address.ip().to_canonical() != address.ip() {
+            return Err(ConnectError::InvalidRemoteAddress(address));
+        }
         let connecting = self.shared.proto().connect(now(), config, address, name);
         Ok(self.add(connecting?))
     }

@@ -12,8 +12,7 @@
 //! | `streams` | the two halves of a stream |
 //! | `waiters` | the tasks that wait for events |
 //!
-//! **Invariant:** whatever changes a connection's state wakes its driver, unless nothing can have
-//! become due to be sent.
+//! **Invariant:** whatever queues data, credit or a close wakes the connection's driver.
 
 mod connection;
 mod driver;

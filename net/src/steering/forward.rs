@@ -102,7 +102,7 @@ impl Router {
 }
 
 impl Forwarded {
-    /// Waits for the next datagram. Returns `None` once all shards have ended.
+    /// Waits for the next datagram. Returns `None` once no router is left, including this shard's.
     pub(crate) async fn next(&self) -> Option<ForwardedDatagram> {
         let datagram = across(self.0.recv_async()).await.ok()?;
         add(&self.1.forwarded_in, 1);

@@ -264,6 +264,18 @@ fn concurrent_callers_share_one_connection() {
 }
 
 #[test]
+fn a_peer_is_reached_at_an_ipv4_mapped_address() {
+    run(|| async {
+        let ca = CertificateAuthority::new("ours");
+        let remote = StubBroker::start(&identity(&ca, TWO), 1, 0);
+        let mapped = (Ipv4Addr::LOCALHOST.to_ipv6_mapped(), remote.addr.port());
+        let peers = peers(&ca, &[voter(TWO, mapped.into())]);
+        let connection = peers.connection(TWO, FIRST).await.unwrap();
+        assert_eq!(peers.authenticated_broker(&connection), Some(TWO));
+    });
+}
+
+#[test]
 fn a_cancelled_caller_passes_the_attempt_to_the_next() {
     run(|| async {
         let ca = CertificateAuthority::new("ours");

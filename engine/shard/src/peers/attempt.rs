@@ -105,8 +105,10 @@ impl Peers {
     async fn handshake(
         &self,
         target: &Target,
-        address: SocketAddr,
+        mut address: SocketAddr,
     ) -> Result<Connection, PeerError> {
+        // Responses from an IPv4-mapped address are reported with the plain one.
+        address.set_ip(address.ip().to_canonical());
         #[cfg(feature = "simulated")]
         if millrace_runtime::simulated::is_in_simulation() {
             return self
