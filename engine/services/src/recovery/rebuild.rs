@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_shard::partition::{
-    OtherReplicas, RESTART_TIMEOUT, Repair, RepairAction, Restorer, skip_damage,
+    OtherReplicas, RESTART_TIMEOUT, Repair, RepairAction, Restorer, Restoring, skip_damage,
 };
-use millrace_shard::shard::services::ServiceFuture;
 use millrace_storage::{ChangeError, ReplicaSource};
 
 use super::outages::Outages;
@@ -31,11 +30,11 @@ pub(super) struct LogRestorer {
 }
 
 impl Restorer for LogRestorer {
-    fn rebuild<'a>(&'a self, repair: Repair<'a>) -> ServiceFuture<'a, ()> {
+    fn rebuild<'a>(&'a self, repair: Repair<'a>) -> Restoring<'a, ()> {
         Box::pin(self.copy_all(repair))
     }
 
-    fn skip_unavailable<'a>(&'a self, repair: Repair<'a>) -> ServiceFuture<'a, bool> {
+    fn skip_unavailable<'a>(&'a self, repair: Repair<'a>) -> Restoring<'a, bool> {
         Box::pin(self.skip(repair))
     }
 

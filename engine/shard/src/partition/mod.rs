@@ -90,7 +90,7 @@ use journaling::Member;
 pub use journaling::{JournalGroup, Journaling, Journals};
 use leader_check::CheckCache;
 pub use other_copies::RESTART_TIMEOUT;
-pub use other_replicas::{CopyResponse, OtherReplica, OtherReplicas, Restorer};
+pub use other_replicas::{CopyResponse, OtherReplica, OtherReplicas, Restorer, Restoring};
 pub use reading::{LogRead, RemoteTier, Source, SourceOffsets};
 pub use records::Validator;
 pub use records::{BatchRejection, MAX_LISTED_RECORDS, ValidationLevel, ValidationSampler};

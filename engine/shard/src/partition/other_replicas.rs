@@ -11,7 +11,9 @@ use millrace_storage::{CopyRequest, CopyResult};
 use millrace_wire::LogDescription;
 
 use super::Repair;
-use crate::shard::services::ServiceFuture;
+
+/// The work of a [`Restorer`].
+pub type Restoring<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// A source's response to a read. `INVALID_REQUEST` and empty gaps come from earlier releases.
 pub type CopyResponse = Pin<Box<dyn Future<Output = Result<CopyResult, Rejection>>>>;
@@ -49,11 +51,11 @@ pub trait OtherReplicas {
 /// of them has failed.
 pub trait Restorer {
     /// Rebuilds the log until it is intact, or no source can be expected to help.
-    fn rebuild<'a>(&'a self, repair: Repair<'a>) -> ServiceFuture<'a, ()>;
+    fn rebuild<'a>(&'a self, repair: Repair<'a>) -> Restoring<'a, ()>;
 
     /// Skips the damage that no source has, and starts over if a source fails meanwhile. Returns
     /// `false` if the skip no longer applies after such a wait.
-    fn skip_unavailable<'a>(&'a self, repair: Repair<'a>) -> ServiceFuture<'a, bool>;
+    fn skip_unavailable<'a>(&'a self, repair: Repair<'a>) -> Restoring<'a, bool>;
 
     /// Forgets the reads that have not failed since the last call, and may be possible by now.
     fn forget_stale_reads(&self);

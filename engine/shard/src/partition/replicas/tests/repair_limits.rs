@@ -13,8 +13,7 @@ use millrace_wire::LogDescription;
 
 use super::damaged::{damage_and_recover, filled};
 use super::world::{Broker, run, until};
-use crate::partition::{CopyResponse, OtherReplica, OtherReplicas, Repair, Restorer};
-use crate::shard::services::ServiceFuture;
+use crate::partition::{CopyResponse, OtherReplica, OtherReplicas, Repair, Restorer, Restoring};
 
 /// A leader that is online, but never responds.
 #[derive(Default)]
@@ -78,12 +77,12 @@ impl OtherReplicas for HungLeader {
 }
 
 impl Restorer for Rc<HungLeader> {
-    fn rebuild<'a>(&'a self, _: Repair<'a>) -> ServiceFuture<'a, ()> {
+    fn rebuild<'a>(&'a self, _: Repair<'a>) -> Restoring<'a, ()> {
         self.rebuilds.update(|it| it + 1);
         Box::pin(pending())
     }
 
-    fn skip_unavailable<'a>(&'a self, _: Repair<'a>) -> ServiceFuture<'a, bool> {
+    fn skip_unavailable<'a>(&'a self, _: Repair<'a>) -> Restoring<'a, bool> {
         Box::pin(pending())
     }
 
