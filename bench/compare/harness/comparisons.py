@@ -70,7 +70,7 @@ COMPARISONS = {
     "keyed-100": Comparison([Series("keyed-caching", MILLRACE), *_series("keyed-100", FLUSH)]),
     "keyed-fast": Comparison(_series("keyed-fast", FLUSH)),
     "keyed-1000": Comparison(_series("keyed-1000", FLUSH)),
-    "keyed-replicated": Comparison(_series("keyed-replicated")),
+    "keyed-replicated": Comparison(_series("keyed-replicated", QUIC)),
     "keyed-highest": Comparison(_series("keyed-highest"), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-fast"),
     "backlog": Comparison(_series("backlog", QUIC)),
     "single": Comparison(_series("single", QUIC, FLUSH), dataclasses.replace(SIZES, seconds="2s")),
