@@ -13,7 +13,13 @@ from .results import Setup
 BLOCKS = {"README.md": ["headline"], "bench/RESULTS.md": ["curve", "method", "keyed", "batches", "transactions", "queues", "topics"]}
 
 # In a template, `{ack_p50_ms}` is the median of the figure `ack_p50_us`, in milliseconds.
-ACK, END_TO_END = "{ack_p50_ms}, {ack_p99_ms}", "{e2e_p50_ms}, {e2e_p99_ms}"
+KEYED_COLUMNS = {
+    "CPU-s per GB": "{cpu_s_per_gb}",
+    "acknowledgement, p50": "{ack_p50_ms}",
+    "acknowledgement, p99": "{ack_p99_ms}",
+    "end to end, p50": "{e2e_p50_ms}",
+    "end to end, p99": "{e2e_p99_ms}",
+}
 
 
 def render_headline(setup: Setup, runs: dict[str, list[Run]]) -> dict[str, str]:
@@ -33,7 +39,8 @@ def render(setup: Setup, runs: dict[str, list[Run]]) -> dict[str, str]:
         "transactions": _side_by_side(measured, ("librdkafka: transactions of one record per second", "commits", "{commits_s}")),
         "queues": _side_by_side(
             measured,
-            ("8 consumers without work: confirmed records/s; broker CPU-µs per record", "queue", "{records_s}; {cpu_us_per_record}"),
+            ("8 consumers without work: confirmed records/s", "queue", "{records_s}"),
+            ("the same: broker CPU-µs per record", "queue", "{cpu_us_per_record}"),
             ("300 consumers that work 5 ms per record: confirmed records/s, of 60,000 possible", "queue-work", "{records_s}"),
         ),
         "topics": _side_by_side(
@@ -76,17 +83,18 @@ The median steal time was at most {median:.1%} in each row, and single runs had 
 
 
 def _keyed(measured: Measurements) -> str:
-    rows = [["partitions, producers, records/s", "broker", "CPU-s per GB", "acknowledgement", "end to end"]]
+    rows = [["partitions, producers, records/s", "broker", *KEYED_COLUMNS]]
     for load, title in KEYED_LOADS.items():
         caching = [("Millrace, `write.caching`", "keyed-caching", MILLRACE)] if load == "keyed-100" else []
         for name, source, config in (("Millrace", load, MILLRACE), *caching, ("Kafka", load, KAFKA), ("Kafka, flush", load, FLUSH)):
             if (source, config) in measured.series:
-                cells = [measured.medians(source, config, template) for template in ("{cpu_s_per_gb}", ACK, END_TO_END)]
+                cells = [measured.medians(source, config, template) for template in KEYED_COLUMNS.values()]
                 rows.append([title if name == "Millrace" else "", measured.with_remarks(name, source, config), *cells])
     limits = _side_by_side(
         measured,
         ("highest rate with a p99 under 50 ms, records/s", "keyed-highest", "{highest_records_s}"),
-        ("backlog of 2 GB on 1,000 partitions, cold caches: MB/s; CPU-s per GB", "backlog", "{mb_s}; {cpu_s_per_gb}"),
+        ("backlog of 2 GB on 1,000 partitions, cold caches: MB/s", "backlog", "{mb_s}"),
+        ("the same: CPU-s per GB", "backlog", "{cpu_s_per_gb}"),
         ("device bytes per delivered byte of that backlog", "backlog", "{read_amplification}"),
     )
     return f"{table(*rows)}\n\n{limits}"
@@ -95,13 +103,19 @@ def _keyed(measured: Measurements) -> str:
 def _batches(measured: Measurements) -> str:
     bulk = _side_by_side(
         measured,
-        ("one record at a time: p50, p99, µs", "single", "{ack_p50_us}, {ack_p99_us}"),
-        ("librdkafka writes 0.5 GB to 4 partitions: MB/s; CPU-s per GB", "read-back", "{produce_mb_s}; {produce_cpu_s_per_gb}"),
-        ("librdkafka reads it back", "read-back", "{consume_mb_s}; {consume_cpu_s_per_gb}"),
+        ("one record at a time: p50, µs", "single", "{ack_p50_us}"),
+        ("the same: p99, µs", "single", "{ack_p99_us}"),
+        ("librdkafka writes 0.5 GB to 4 partitions: MB/s", "read-back", "{produce_mb_s}"),
+        ("the same: CPU-s per GB", "read-back", "{produce_cpu_s_per_gb}"),
+        ("librdkafka reads it back: MB/s", "read-back", "{consume_mb_s}"),
+        ("the same: CPU-s per GB", "read-back", "{consume_cpu_s_per_gb}"),
     )
-    rows = [["librdkafka: p50, p99, p99.9 in µs", "Millrace", "Kafka", "bare threads"]]
+    rows = [["librdkafka", "latency, µs", "Millrace", "Kafka", "bare threads"]]
     for title, mode in (("one record at a time", "ack"), ("end to end at 1,000 records/s", "e2e")):
-        broker, bare = ("; ".join(f"{{{prefix}{mode}_{quantile}_us}}" for quantile in ("p50", "p99", "p99_9")) for prefix in ("", "bare_"))
-        for name, load, kafka in ((title, "singles", measured.cell("singles", KAFKA, broker)), ("the same with `write.caching`", "caching", "")):
-            rows.append([name, measured.cell(load, MILLRACE, broker), kafka, measured.medians(load, MILLRACE, bare)])
+        for name, load in ((title, "singles"), ("the same with `write.caching`", "caching")):
+            for quantile in ("p50", "p99", "p99.9"):
+                broker, bare = (f"{{{prefix}{mode}_{quantile.replace('.', '_')}_us}}" for prefix in ("", "bare_"))
+                kafka = measured.cell(load, KAFKA, broker) if load == "singles" else ""
+                cells = [measured.cell(load, MILLRACE, broker), kafka, measured.medians(load, MILLRACE, bare)]
+                rows.append([name if quantile == "p50" else "", quantile, *cells])
     return f"{bulk}\n\n{table(*rows)}"

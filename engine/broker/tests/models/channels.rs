@@ -22,10 +22,6 @@ pub(crate) fn bounded<T>(_: usize) -> (Sender<T>, Receiver<T>) {
     lock_both(real_flume::bounded(1))
 }
 
-pub(crate) fn unbounded<T>() -> (Sender<T>, Receiver<T>) {
-    lock_both(real_flume::unbounded())
-}
-
 pub(crate) mod oneshot {
     use real_futures_channel::oneshot;
 

@@ -94,7 +94,7 @@ mod sync;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use channels::{Receiver, Sender, bounded, oneshot, unbounded};
+use channels::{Receiver, Sender, bounded, oneshot};
 use doorbell::across;
 use log as storage;
 use loom::sync::atomic::AtomicU64;
