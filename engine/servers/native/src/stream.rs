@@ -114,14 +114,13 @@ impl Incoming {
         let read = async { Ok(self.stream.read_chunk(READ_LEN).await?) };
         let stalled = async { Err(AbortReason::Reset(self.watch.stalled().await)) };
         let chunk = or(read, stalled).await?;
-        Ok(chunk.map(|chunk| {
+        Ok(chunk.inspect(|chunk| {
             self.watch.record_transferred(chunk.len());
             self.arrival = chunk_arrival(self.peer, chunk.len());
             if self.arrival.is_none() {
                 // The client may have a new address.
                 self.peer = self.connection.remote_address();
             }
-            chunk
         }))
     }
 

@@ -404,7 +404,7 @@ impl Partition {
     /// Returns the time at which the readable end last changed.
     pub fn readable_since(&self) -> Instant {
         // The log can wake a consumer before the partition has settled.
-        self.record_readable(self.high_watermark(), millrace_runtime::now());
+        self.record_readable(self.high_watermark(), millrace_runtime::now);
         self.stats.readable_since()
     }
 

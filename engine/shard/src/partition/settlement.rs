@@ -36,12 +36,12 @@ impl Partition {
                 self.fail_above(acks, own_end, ErrorCode::KafkaStorageError);
             }
         }
-        self.record_readable(high_watermark, now);
+        self.record_readable(high_watermark, || now);
         // With `write.caching`, frames are readable and acknowledged before they are written.
         self.memory.release(self.stored_end());
     }
 
-    pub(super) fn record_readable(&self, high_watermark: Offset, now: Instant) {
+    pub(super) fn record_readable(&self, high_watermark: Offset, now: impl FnOnce() -> Instant) {
         let end = self.log.readable_end().min(high_watermark);
         self.stats.record_readable(end, now);
     }

@@ -125,9 +125,9 @@ impl PartitionStats {
     }
 
     /// Records `now` as the time of the change if the readable end has changed.
-    pub(super) fn record_readable(&self, end: Offset, now: Instant) {
+    pub(super) fn record_readable(&self, end: Offset, now: impl FnOnce() -> Instant) {
         if end != self.readable.get().0 {
-            self.readable.set((end, now));
+            self.readable.set((end, now()));
         }
     }
 
