@@ -105,11 +105,11 @@ impl ChannelRecord {
     /// # Errors
     /// [`DecodeError::Archive`] with what was expected. The rest of the stream is then unreadable.
     pub fn read(chunks: &mut ChunkQueue) -> Result<Option<(ChannelId, Self)>, DecodeError> {
-        let mut buffer = [0; CHANNEL_HEADER_LEN + MAX_FIXED_LEN];
-        if !chunks.peek(&mut buffer[..CHANNEL_HEADER_LEN]) {
+        let mut header = [0; CHANNEL_HEADER_LEN];
+        if !chunks.peek(&mut header) {
             return Ok(None);
         }
-        let mut header = &buffer[..CHANNEL_HEADER_LEN];
+        let mut header = &header[..];
         let (kind, channel) = (header.get_u32_le(), ChannelId(header.get_u32_le()));
         let len = header.get_u32_le();
         check_len(kind, len as usize)?;
@@ -128,7 +128,13 @@ impl ChannelRecord {
                 let message = String::from_utf8_lossy(&payload).into_owned();
                 Self::Closed(WireError { code, message })
             }
+            _ if chunks.front().len() >= record_len => {
+                let record = Self::parse(kind, &chunks.front()[CHANNEL_HEADER_LEN..record_len]);
+                chunks.skip(record_len);
+                record?
+            }
             _ => {
+                let mut buffer = [0; CHANNEL_HEADER_LEN + MAX_FIXED_LEN];
                 let is_complete = chunks.copy_out(&mut buffer[..record_len]);
                 assert!(is_complete, "the length was just compared");
                 Self::parse(kind, &buffer[CHANNEL_HEADER_LEN..record_len])?
@@ -145,9 +151,8 @@ impl ChannelRecord {
             Self::Closed(error) => fixed_len + reason(error).len(),
             _ => fixed_len,
         };
-        out.put_u32_le(self.kind());
-        out.put_u32_le(channel.0);
-        out.put_u32_le(len as u32);
+        let header = [self.kind(), channel.0, len as u32].map(u32::to_le_bytes);
+        out.extend_from_slice(header.as_flattened());
         match self {
             Self::OpenProduce(log) => put_log(*log, out),
             Self::OpenConsume { open, from_replica } => {
@@ -174,7 +179,7 @@ impl ChannelRecord {
                 out.put_u64_le(opened.high_watermark.0);
                 out.put_u32_le(opened.on_owning_shard.into());
             }
-            Self::Ack(ack) => out.put_slice(&ack.to_bytes()),
+            Self::Ack(ack) => out.extend_from_slice(&ack.to_bytes()),
             Self::Closed(error) => {
                 out.put_i16_le(error.code);
                 out.put_slice(reason(error).as_bytes());

@@ -35,7 +35,23 @@ impl ChunkQueue {
     /// Copies the first bytes without removing them. Returns false and copies nothing if there are
     /// too few.
     #[must_use]
+    #[inline]
     pub fn peek(&self, buffer: &mut [u8]) -> bool {
+        // Inlined, the usual case is a copy of a constant length.
+        let Some(bytes) = self.front().get(..buffer.len()) else {
+            return self.peek_across_chunks(buffer);
+        };
+        buffer.copy_from_slice(bytes);
+        true
+    }
+
+    /// Returns the first chunk, which is empty only if the queue is.
+    #[inline]
+    pub(crate) fn front(&self) -> &[u8] {
+        self.chunks.front().map_or(&[], |it| it)
+    }
+
+    fn peek_across_chunks(&self, buffer: &mut [u8]) -> bool {
         if self.len < buffer.len() {
             return false;
         }

@@ -32,6 +32,7 @@ use millrace_shard::stall::HeldMemory;
 use millrace_wire::{ChannelId, ChannelRecord, DecodeError, MAX_CHANNELS, Outbox};
 
 use super::callers::{CallerState, StreamPermission};
+use super::channel_table::ChannelTable;
 use super::connections::{NativeConnection, NativeConnections};
 use super::frames::StreamReader;
 use super::stream::{AbortReason, finish, reset};
@@ -50,7 +51,7 @@ pub(super) struct Channels<'a, S> {
     user: Option<Principal>,
     operation: Operation,
     transactional_id: Option<&'a str>,
-    open: RefCell<BTreeMap<ChannelId, Rc<Channel<S>>>>,
+    open: RefCell<ChannelTable<Rc<Channel<S>>>>,
     pub(super) output: Rc<Output>,
 }
 
@@ -105,7 +106,7 @@ impl<'a, S> Channels<'a, S> {
             user: connection.login().user(),
             operation,
             transactional_id,
-            open: RefCell::default(),
+            open: RefCell::new(ChannelTable::new()),
             output: Rc::default(),
         }
     }
@@ -117,7 +118,7 @@ impl<'a, S> Channels<'a, S> {
         log: LogId,
         state: S,
     ) -> Result<Option<Rc<Channel<S>>>, StreamFailure> {
-        if id == ChannelId::STREAM || self.open.borrow().contains_key(&id) {
+        if id == ChannelId::STREAM || self.open.borrow().get(id).is_some() {
             let reason = format!("channel {} is in use, expected a free number", id.0);
             return Err(DecodeError::Archive(reason).into());
         }
@@ -142,7 +143,7 @@ impl<'a, S> Channels<'a, S> {
     /// Returns a channel. The client may still refer to one that has ended.
     pub(super) fn get(&self, id: ChannelId) -> Option<Rc<Channel<S>>> {
         let open = self.open.borrow();
-        let channel = open.get(&id).filter(|it| it.ended.raised().is_none());
+        let channel = open.get(id).filter(|it| it.ended.raised().is_none());
         channel.cloned()
     }
 
@@ -152,7 +153,7 @@ impl<'a, S> Channels<'a, S> {
 
     /// Sends a channel's last record.
     pub(super) fn remove(&self, id: ChannelId, reason: Rejection) {
-        self.open.borrow_mut().remove(&id);
+        self.open.borrow_mut().remove(id);
         self.shard_channels().update(|it| it - 1);
         self.output.push_closed(id, reason);
     }

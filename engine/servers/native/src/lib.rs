@@ -9,6 +9,7 @@
 mod access;
 mod callers;
 mod certificates;
+mod channel_table;
 mod channels;
 mod claims;
 mod cluster;
