@@ -20,7 +20,7 @@ use crate::link::{Link, Remote};
 pub(crate) const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// Maximum chunks read from a stream at once. quinn returns one per packet.
-const READ_CHUNKS: usize = 64;
+pub(crate) const READ_CHUNKS: usize = 64;
 
 /// The sending half of a produce stream.
 #[derive(Debug)]

@@ -66,6 +66,10 @@ const PEER_KEEP_ALIVE: Duration = Duration::from_millis(300);
 /// delay a sender whose congestion window has shrunk below it.
 const UNACKNOWLEDGED_PACKETS: u32 = 3;
 
+/// The same on loopback. It loses packets only when a window exceeds the receiver's buffer, so the
+/// window stays above this.
+const UNACKNOWLEDGED_LOOPBACK_PACKETS: u32 = 15;
+
 impl TransportLimits {
     /// The send window of a connection that another broker has opened. Streams share it regardless
     /// of their priority, so it must exceed what the catch-up stream can occupy.
@@ -121,11 +125,9 @@ impl TransportLimits {
         mtu.upper_bound(millrace_wire::MAX_DATAGRAM_LEN);
         let mut congestion = congestion::CubicConfig::default();
         congestion.initial_window(millrace_wire::INITIAL_CONGESTION_WINDOW);
-        let mut acks = AckFrequencyConfig::default();
-        acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS));
         let mut transport = TransportConfig::default();
         transport
-            .ack_frequency_config(Some(acks))
+            .ack_frequency_config(Some(ack_frequency(UNACKNOWLEDGED_PACKETS)))
             .stream_receive_window(VarInt::from_u32(self.stream_window))
             .receive_window(VarInt::from_u32(self.connection_window))
             .send_window(u64::from(self.send_window))
@@ -148,8 +150,16 @@ impl TransportLimits {
     pub fn to_quinn_for(&self, address: IpAddr) -> TransportConfig {
         let mut transport = self.to_quinn();
         if address.is_loopback() {
-            transport.initial_mtu(millrace_wire::MAX_DATAGRAM_LEN);
+            transport
+                .initial_mtu(millrace_wire::MAX_DATAGRAM_LEN)
+                .ack_frequency_config(Some(ack_frequency(UNACKNOWLEDGED_LOOPBACK_PACKETS)));
         }
         transport
     }
+}
+
+fn ack_frequency(unacknowledged_packets: u32) -> AckFrequencyConfig {
+    let mut acks = AckFrequencyConfig::default();
+    acks.ack_eliciting_threshold(VarInt::from_u32(unacknowledged_packets));
+    acks
 }

@@ -14,7 +14,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use super::{Event, Purpose};
 use crate::ClientError;
 use crate::link::{Link, Remote};
-use crate::streams::{Read, open_on, read, stream_error};
+use crate::streams::{READ_CHUNKS, open_on, read_error, stream_error};
 
 /// The position of `frame_len` in a frame's header.
 const FRAME_LEN_AT: usize = 8;
@@ -28,6 +28,8 @@ pub(super) struct SharedStream {
     /// The chunks that were taken from the outbox, of which the first `written` are sent.
     writing: Vec<Bytes>,
     written: usize,
+    /// Empty chunks to read into. Creating and dropping them for each read costs as much as a round.
+    reading: Box<[Bytes]>,
     received: ChunkQueue,
     /// The channel and the remaining bytes of the current `Frames` record.
     frames: (ChannelId, usize),
@@ -54,6 +56,7 @@ impl SharedStream {
             outbox: Outbox::default(),
             writing: Vec::new(),
             written: 0,
+            reading: vec![Bytes::new(); READ_CHUNKS].into(),
             received,
             frames: (ChannelId::STREAM, 0),
         })
@@ -87,9 +90,12 @@ impl SharedStream {
             if let Some(event) = self.parse()? {
                 return Poll::Ready(Ok(event));
             }
-            let reading = read(&self.remote, &mut self.recv, |it| self.received.push(it));
-            if let Read::End = ready!(pin!(reading).poll(cx))? {
+            let read = ready!(pin!(self.recv.read_chunks(&mut self.reading)).poll(cx));
+            let Some(count) = read.map_err(|error| read_error(&self.remote, &error))? else {
                 return Poll::Ready(Err(stream_error(&self.remote, ErrorCode::None)));
+            };
+            for chunk in &mut self.reading[..count] {
+                self.received.push(std::mem::take(chunk));
             }
         }
     }

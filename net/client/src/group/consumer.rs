@@ -5,7 +5,9 @@ mod position;
 mod requests;
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use millrace_model::text::hex;
@@ -21,7 +23,7 @@ use super::membership::Membership;
 use super::reader::{Reader, Slot, Until};
 use super::{CommitMode, GroupOptions, GroupPartition, GroupRecord, RebalanceListener};
 use crate::producer::TransactionState;
-use crate::runtime::{Either, race};
+use crate::runtime::{Alarm, Either, race};
 use crate::{Client, ClientError, OffsetReset};
 use callbacks::Callbacks;
 use requests::{Requests, Resumable};
@@ -56,6 +58,8 @@ pub struct GroupConsumer {
     joined: bool,
     is_closed: bool,
     commit_at: Instant,
+    /// Never locked either.
+    commit_alarm: Mutex<Alarm>,
 }
 
 /// A pending assignment change. Steps run in order, and each can be cancelled and resumed.
@@ -130,6 +134,7 @@ impl GroupConsumer {
         };
         let mut consumer = Self {
             commit_at: now + commit_interval(&options),
+            commit_alarm: Mutex::new(Alarm::new(&shared.runtime)),
             client,
             listener: Mutex::new(options.listener.take()),
             options,
@@ -359,22 +364,22 @@ impl GroupConsumer {
         if self.is_closed {
             return Err(ClientError::Closed);
         }
-        let runtime = self.client.shared().runtime.clone();
         let is_due = matches!(self.options.commit, CommitMode::Every(_))
             && self.reader.uncommitted().next().is_some();
-        if is_due && runtime.now() >= self.commit_at {
+        let now = || self.client.shared().runtime.now();
+        if is_due && now() >= self.commit_at {
             // A failed commit is retried in the next interval and before partitions are released.
             Box::pin(self.auto_commit()).await;
-            self.commit_at = runtime.now() + commit_interval(&self.options);
+            self.commit_at = self.client.shared().runtime.now() + commit_interval(&self.options);
             return Ok(());
         }
-        let commit_at = self.commit_at;
-        let time = async {
-            match is_due {
-                true => runtime.sleep_until(commit_at).await,
-                false => std::future::pending().await,
-            }
-        };
+        let commit_at = is_due.then_some(self.commit_at);
+        let alarm = self.commit_alarm.get_mut();
+        let alarm = alarm.unwrap_or_else(PoisonError::into_inner);
+        let time = poll_fn(|cx| match alarm.poll_until(commit_at, cx) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        });
         let arrived = race(self.events.recv_async(), self.reader.load(until));
         match race(arrived, time).await {
             Either::Left(Either::Left(event)) => {

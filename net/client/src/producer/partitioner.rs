@@ -93,10 +93,11 @@ impl StickyPartition {
 
     /// Advances to the next partition if the closed batch belonged to the current one.
     pub(super) fn batch_closed(&self, partition: u32) {
-        let next = partition + 1;
-        let _ =
-            self.current
-                .compare_exchange(partition, next, Ordering::Relaxed, Ordering::Relaxed);
+        // Most keyed batches are for another partition, and a load is cheaper than an exchange.
+        if self.current.load(Ordering::Relaxed) == partition {
+            let order = Ordering::Relaxed;
+            let _ = (self.current).compare_exchange(partition, partition + 1, order, order);
+        }
     }
 }
 

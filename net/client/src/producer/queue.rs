@@ -383,6 +383,11 @@ impl Queue {
     /// Fails batches whose delivery timeout has passed. Batches in flight stay in the queue because
     /// their acknowledgements will still arrive.
     pub(super) fn expire(&mut self, now: Instant) {
+        let lists = [&self.in_flight, &self.rejected, &self.waiting];
+        let has_expired = |list: &&BatchList| list.front().is_some_and(|it| it.deadline <= now);
+        if !lists.iter().any(has_expired) {
+            return;
+        }
         let after = self.options.delivery_timeout;
         let error = ClientError::TimedOut {
             what: "the delivery",

@@ -1,18 +1,20 @@
 //! The socket of a tokio runtime on Linux, which sends or receives with one system call.
 //!
 //! quinn's own socket receives until the kernel has nothing left, is reported as writable after every
-//! send, and discards the errors of a send, which would have to be read separately.
+//! send, and discards the errors of a send, which would have to be read separately. It also gives every
+//! datagram an address and a control message, so that the kernel looks up its route again.
 
 use std::io::{self, ErrorKind, IoSliceMut};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
 use millrace_wire::MAX_RECEIVED_TRAIN;
-use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn::udp::{EcnCodepoint, RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
+use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -28,6 +30,8 @@ pub(super) struct EpollSocket {
     unreachable: UnreachableSender,
     /// Whether the last send found the kernel's buffer full.
     is_full: AtomicBool,
+    /// The ECN mark of the datagrams that have no control message.
+    default_mark: Option<EcnCodepoint>,
 }
 
 /// Waits for room in the kernel's buffer, with a registration that exists only while there is none.
@@ -41,6 +45,7 @@ impl EpollSocket {
     pub(super) fn new(socket: UdpSocket, unreachable: UnreachableSender) -> io::Result<Self> {
         Ok(Self {
             state: UdpSocketState::new((&socket).into())?,
+            default_mark: mark_by_default(&socket),
             readable: register(socket, Interest::READABLE)?,
             unreachable,
             is_full: AtomicBool::new(false),
@@ -60,7 +65,12 @@ impl AsyncUdpSocket for EpollSocket {
     /// attempt. After that, the datagram counts as lost.
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         for _ in 0..2 {
-            match self.state.try_send((&self.readable).into(), transmit) {
+            let is_plain = transmit.segment_size.is_none() && transmit.ecn == self.default_mark;
+            let sent = match is_plain {
+                true => self.readable.get_ref().send(transmit.contents).map(drop),
+                false => self.state.try_send((&self.readable).into(), transmit),
+            };
+            match sent {
                 Ok(()) => break,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.is_full.store(true, Ordering::Relaxed);
@@ -136,6 +146,16 @@ impl UdpPoller for Poller {
     }
 }
 
+/// Marks datagrams as quinn does on a path that supports ECN. Returns the mark that is in effect.
+fn mark_by_default(socket: &UdpSocket) -> Option<EcnCodepoint> {
+    let (options, mark) = (SockRef::from(socket), EcnCodepoint::Ect0);
+    let result = match socket.peer_addr().ok()?.ip().to_canonical() {
+        IpAddr::V4(_) => options.set_tos_v4(mark as u32),
+        IpAddr::V6(_) => options.set_tclass_v6(mark as u32),
+    };
+    result.ok().map(|()| mark)
+}
+
 #[allow(
     deprecated,
     reason = "the socket owns its descriptor and is never replaced, and the successor needs a recent tokio"
@@ -174,6 +194,26 @@ mod tests {
                 received += receiving.await.unwrap();
             }
             assert_eq!(received, burst);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_datagram_has_the_mark_that_quinn_has_chosen() {
+        let (socket, peer, _) = pair();
+        let receiver = UdpSocketState::new((&peer).into()).unwrap();
+        for ecn in [Some(EcnCodepoint::Ect0), None, Some(EcnCodepoint::Ect0)] {
+            let transmit = Transmit {
+                destination: peer.local_addr().unwrap(),
+                ecn,
+                contents: b"data",
+                segment_size: None,
+                src_ip: None,
+            };
+            socket.try_send(&transmit).unwrap();
+            let (mut bytes, mut meta) = ([0; 8], [RecvMeta::default()]);
+            let buffers = &mut [IoSliceMut::new(&mut bytes)];
+            while receiver.recv((&peer).into(), buffers, &mut meta).is_err() {}
+            assert_eq!(meta[0].ecn, ecn);
         }
     }
 
