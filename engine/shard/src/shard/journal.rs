@@ -45,6 +45,9 @@ const MIN_FREE_FRACTION: f64 = 0.25;
 /// Maximum logs destaged concurrently, so that one device flush can cover all of them.
 const MAX_CONCURRENT_DESTAGES: usize = 16;
 
+/// Below this fill level, a log that has written since it was queued skips its turn.
+const MAX_POSTPONING_FILL: f64 = 0.5;
+
 /// Logs are destaged in groups so that each pause is at least this long and worth a timer.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 
@@ -250,7 +253,7 @@ async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> 
     mounted.map_err(|rejection| rejection.message)
 }
 
-/// Destages the journal to the logs in turn, faster when it is nearly full. Never returns, and sets
+/// Destages the journal to the logs in turn, faster as it fills. Never returns, and sets
 /// no timer while the journal is empty.
 pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
     let journaling = shard.journals().journaling(&directory);
@@ -278,7 +281,7 @@ pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
 }
 
 async fn destage_next(journaling: &Journaling, count: usize, filled: f64) {
-    let has_slack = journaling.can_postpone_destaging(filled);
+    let has_slack = filled < MAX_POSTPONING_FILL;
     let next = std::iter::from_fn(|| journaling.next_to_destage()).take(count);
     // A busy log makes large writes of its own, and another one would only add a block.
     let (busy, next): (Vec<_>, Vec<_>) =

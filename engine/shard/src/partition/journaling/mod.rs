@@ -2,12 +2,13 @@
 //! which task writes it, and which logs still have to receive journaled batches.
 //!
 //! `policy` makes the decisions and `partition` applies them to a partition. `group` shares both
-//! the policy and the journal between shards. The shard opens the file and schedules
-//! the destaging of each log (`shard/journal.rs`).
+//! the policy and the journal between shards. The shard opens the file and destages
+//! each log (`shard/journal.rs`) when `rotation` finds it due.
 
 mod group;
 mod partition;
 mod policy;
+mod rotation;
 mod spacing;
 mod writers;
 
@@ -31,8 +32,8 @@ use crate::partition::Partition;
 pub use group::{JournalGroup, Journals};
 pub(crate) use partition::JournalMember;
 pub(super) use partition::Member;
-pub(crate) use policy::FULL_SPEED_FILL;
-use policy::{Decisions, Policy, SATURATION_WRITERS, SMALL_WRITE, SPEEDUP_FILL, Slot};
+use policy::{Decisions, Policy, SATURATION_WRITERS, SMALL_WRITE, Slot};
+pub(crate) use rotation::FULL_SPEED_FILL;
 use writers::DirectWriters;
 
 /// Maximum number of logs that join the journal concurrently. Joining can take several writes.
@@ -44,9 +45,6 @@ const MAX_WRITING: usize = 32;
 
 /// A shard that performs no writes itself checks whether a report is due after this many runs.
 const REPORT_RUNS: u32 = 16;
-
-/// Destaging is not postponed once a log has waited this long.
-const MAX_POSTPONEMENT: Duration = Duration::from_secs(5);
 
 /// How long a burst of new logs waits for the journal file. Their own writes would delay its creation.
 const MAX_FILE_WAIT: Duration = Duration::from_secs(2);
@@ -200,16 +198,9 @@ impl Journaling {
         }
     }
 
-    /// Returns whether destaging may be postponed at this fill level.
-    pub(crate) fn can_postpone_destaging(&self, filled: f64) -> bool {
-        filled < SPEEDUP_FILL && self.longest_wait() < MAX_POSTPONEMENT
-    }
-
-    /// See [`Policy::pause`].
+    /// Returns the pause between destaging two logs at this fill level.
     pub fn pause(&self, filled: f64) -> Duration {
-        self.group
-            .policy()
-            .pause(self.group.members(), self.journaled_logs(), filled)
+        rotation::pause(self.journaled_logs(), filled)
     }
 
     /// Returns whether a log's next write should go through the journal. The log has `new` bytes

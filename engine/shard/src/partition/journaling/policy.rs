@@ -1,5 +1,4 @@
-//! Decides when small batches go through a shared journal, and how soon they are destaged
-//! to their own logs. Performs no I/O.
+//! Decides when small batches go through a shared journal. Performs no I/O.
 //!
 //! The journal is used in two cases. If small writes of different logs overlap, one shared write
 //! costs fewer bytes and less CPU time. If the device runs out of IOPS, the journal also takes larger
@@ -80,21 +79,10 @@ const MAX_DIRECT_THRESHOLD: f64 = 65536.0;
 /// in one append buffer, so the producer waits for one write.
 const DIRECT_WRITE_BYTES: usize = 112 << 10;
 
-/// Fraction of the device's IOPS used for destaging.
-const DESTAGING_FRACTION: f64 = 0.1;
-
 /// Fraction of the device's IOPS used by all journals. A cloud volume allows its
 /// budget to be spent in a burst and then stalls until it is renewed, so paced journals have lower
 /// latency than unpaced ones.
 const JOURNAL_FRACTION: f64 = 1.0 / 3.0;
-
-/// Bounds, in seconds, of one destaging round over all logs.
-const MIN_ROUND: f64 = 1.0;
-const MAX_ROUND: f64 = 30.0;
-
-/// Journal fill levels at which destaging speeds up, and at which it runs without pauses.
-pub(super) const SPEEDUP_FILL: f64 = 0.5;
-pub(crate) const FULL_SPEED_FILL: f64 = 0.75;
 
 /// The observations of one [`SLOT`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -289,16 +277,6 @@ impl Policy {
             expires_at: self.slot_end,
             direct_threshold: threshold,
         }
-    }
-
-    /// Returns the pause between destaging two logs on one of `members` shards, given its number of
-    /// logs with journaled batches and the fill level. [`Duration::ZERO`] means no pause.
-    pub(super) fn pause(&self, members: u8, logs: usize, filled: f64) -> Duration {
-        let logs = logs.max(1) as f64;
-        let round = f64::from(members) * logs / (DESTAGING_FRACTION * self.iops());
-        let round = round.clamp(MIN_ROUND, MAX_ROUND);
-        let headroom = (FULL_SPEED_FILL - filled) / (FULL_SPEED_FILL - SPEEDUP_FILL);
-        Duration::from_secs_f64(round / logs * headroom.clamp(0.0, 1.0))
     }
 
     /// Returns the earliest start of the next journal write, on a device with `journals` journals.
@@ -692,19 +670,5 @@ mod tests {
         world.now += Duration::from_secs(3_600);
         world.journal_write(Duration::ZERO);
         assert!(!world.policy.should_use_journal());
-    }
-
-    #[test]
-    fn logs_flush_in_rotation_and_faster_when_the_journal_fills() {
-        let world = Simulation::new(JournalUse::On);
-        let pause = |logs, filled| world.policy.pause(1, logs, filled).as_secs_f64();
-        assert!((pause(1_000, 0.1) - 1.0 / 300.0).abs() < 1e-6);
-        assert!((pause(10, 0.1) - 0.1).abs() < 1e-6, "a round takes 1 s");
-        assert!(
-            (pause(1_000_000, 0.0) - 3e-5).abs() < 1e-6,
-            "a round takes 30 s"
-        );
-        assert!(pause(1_000, 0.6) < pause(1_000, 0.5));
-        assert!(pause(1_000, 0.8) == 0.0);
     }
 }
