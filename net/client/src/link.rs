@@ -16,7 +16,7 @@ use crate::hosts::Hosts;
 use crate::leader_lookups::LeaderLookups;
 use crate::login::KeyCache;
 use crate::producer::Outstanding;
-use crate::runtime::{Either, Runtime, race};
+use crate::runtime::{Either, FOREVER, Runtime, race};
 use crate::session::{Security, Session};
 use crate::socket::UnreachableSender;
 use crate::statistics::Counters;
@@ -46,7 +46,14 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(options: ConnectOptions, bootstrap: Vec<Bootstrap>) -> Self {
+    pub(crate) fn new(mut options: ConnectOptions, bootstrap: Vec<Bootstrap>) -> Self {
+        for time in [
+            &mut options.connect_timeout,
+            &mut options.request_timeout,
+            &mut options.reconnect_backoff_max,
+        ] {
+            *time = FOREVER.min(*time);
+        }
         let runtime = Runtime::new(options.runtime);
         Self {
             options,

@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 
 use crate::RuntimeKind;
 
+/// Thirty years, which can still be added to a time. Longer options are reduced to it.
+pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
+
 /// A runtime's tasks and timers.
 #[derive(Clone, Debug)]
 pub(crate) struct Runtime(
@@ -50,7 +53,7 @@ impl Runtime {
     }
 
     pub(crate) fn sleep(&self, time: Duration) -> Sleep {
-        self.sleep_until(self.now() + time)
+        self.sleep_until(self.now() + time.min(FOREVER))
     }
 
     /// Returns the future's output, or `None` on timeout.

@@ -486,6 +486,57 @@ async fn a_paused_partition_stays_assigned_and_returns_no_records() {
 }
 
 #[tokio::test]
+async fn a_partition_reports_each_interruption_once_and_then_continues() {
+    let broker = FakeBroker::start(2);
+    let mut consumer = member(&broker, options()).await;
+    assert_eq!(drain(&mut consumer).await, []);
+    let (denied, unreadable) = (
+        ErrorCode::TopicAuthorizationFailed,
+        ErrorCode::KafkaStorageError,
+    );
+    // The client retries a storage error 20 times before it reports it.
+    for (offset, (code, attempts)) in (0..).zip([(denied, 2), (unreadable, 22), (denied, 1)]) {
+        broker.state().consume_error = Some((code, 0));
+        broker.disconnect();
+        let error = tokio::time::timeout(TIMEOUT, consumer.next()).await;
+        assert_eq!(error.unwrap().unwrap_err().code(), code);
+        while broker.state().consume_error.unwrap().1 < attempts {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        fill(&broker, 2, 1).await;
+        for partition in [1, 0] {
+            let record = next(&mut consumer).await.record;
+            assert_eq!((record.partition.0, record.offset.0), (partition, offset));
+            broker.state().consume_error = None;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_longest_durations_mean_never() {
+    let broker = FakeBroker::start(1);
+    let connect = millrace_client::ConnectOptions {
+        connect_timeout: Duration::MAX,
+        request_timeout: Duration::MAX,
+        reconnect_backoff_max: Duration::MAX,
+        ..broker.options()
+    };
+    let client = millrace_client::Client::connect(connect).await.unwrap();
+    let options = options().commit(CommitMode::Every(Duration::MAX));
+    let options = options.rebalance_timeout(Duration::MAX);
+    let mut consumer = client.group_consumer(options).await.unwrap();
+    let options = ProducerOptions {
+        delivery_timeout: Duration::MAX,
+        ..ProducerOptions::new(TOPIC).linger(Duration::MAX)
+    };
+    let producer = client.producer(options).await.unwrap();
+    producer.send(ProducerRecord::new("a")).await.unwrap();
+    producer.close().await;
+    assert_eq!(next(&mut consumer).await.record.offset, Offset::ZERO);
+    consumer.close().await.unwrap();
+}
+
+#[tokio::test]
 async fn calls_that_are_cancelled_before_any_response_still_make_progress() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 200).await;

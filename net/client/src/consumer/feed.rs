@@ -34,6 +34,9 @@ pub(crate) enum Item {
     Frame(BufferedFrame),
     /// The partition failed; no more items follow.
     Failed(Box<ClientError>),
+    /// A group member's partition cannot be read now. Its fetcher keeps trying, and reports no
+    /// further error until it has succeeded.
+    Interrupted(Box<ClientError>),
     /// The topic now has this many partitions. The item belongs to no fetcher.
     PartitionCount(u32),
 }

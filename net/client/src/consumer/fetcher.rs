@@ -29,6 +29,11 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// corruption on the broker's disk is permanent and must be reported.
 const STORAGE_ATTEMPTS: u32 = 20;
 
+/// The delays between the attempts of an interrupted partition, which double from the first to the
+/// last. Someone must remove the cause, and the broker logs each failure.
+const FIRST_INTERRUPTED_DELAY: Duration = Duration::from_millis(500);
+const MAX_INTERRUPTED_DELAY: Duration = Duration::from_secs(10);
+
 /// Attempts to open the initial stream when the connection breaks. Reopening is retried without
 /// limit.
 const OPEN_ATTEMPTS: u32 = 3;
@@ -45,7 +50,8 @@ pub(crate) enum OpenPolicy {
     /// Retry unless the topic has been deleted. Used for an added partition, which no caller awaits.
     WhileTopicExists,
     /// Retry until the stream opens or the partition is revoked. Used by group members, because the
-    /// coordinator revokes deleted partitions.
+    /// coordinator revokes deleted partitions. No other member can read the partition, so it is also
+    /// retried after an error that has been reported.
     Retry,
 }
 
@@ -73,6 +79,8 @@ pub(super) struct Fetcher {
     /// The position at the start of the last attempt.
     attempted_at: Option<Offset>,
     storage_errors: u32,
+    /// The last delay between attempts, while the partition is [interrupted](Item::Interrupted).
+    interrupted_delay: Option<Duration>,
 }
 
 /// Stops a fetcher when it is dropped.
@@ -114,6 +122,7 @@ impl Fetcher {
             attempt: 0,
             attempted_at: None,
             storage_errors: 0,
+            interrupted_delay: None,
         });
         match fetcher.feed.rack {
             None => fetcher.attach_to_leader(),
@@ -154,6 +163,10 @@ impl Fetcher {
         if let Some(end) = self.nearby.and_then(|it| it.end) {
             opened.high_watermark = opened.high_watermark.max(end);
         }
+        if self.storage_errors == 0 {
+            // A partition with a damaged batch opens, and fails again when it reads.
+            self.interrupted_delay = None;
+        }
         self.from = OffsetSpec::At(opened.start);
         let is_first = self.position.replace(opened.start).is_none();
         is_first.then_some((self.number, Item::Opened(opened)))
@@ -170,6 +183,7 @@ impl Fetcher {
             return None;
         }
         (self.position, self.from) = (Some(next), OffsetSpec::At(next));
+        self.interrupted_delay = None;
         let frame = BufferedFrame {
             bytes,
             follows_corruption: std::mem::take(&mut self.follows_corruption),
@@ -188,10 +202,14 @@ impl Fetcher {
                 return self.attach_to_leader();
             }
             if let Err(error) = self.recover(error).await {
-                let error = self.feed.client.with_topic_name(self.log, error);
-                return self
-                    .feed
-                    .push([(self.number, Item::Failed(Box::new(error)))]);
+                let error = Box::new(self.feed.client.with_topic_name(self.log, error));
+                // Only the application can choose another offset.
+                if self.open_policy != OpenPolicy::Retry
+                    || error.code() == ErrorCode::OffsetOutOfRange
+                {
+                    return self.feed.push([(self.number, Item::Failed(error))]);
+                }
+                self.interrupt(error).await;
             }
         }
         if let Some(rack) = &self.feed.rack {
@@ -205,6 +223,21 @@ impl Fetcher {
             }
         }
         self.attach_to_leader();
+    }
+
+    /// Reports the first error of an interruption, and waits until the next attempt.
+    async fn interrupt(&mut self, error: Box<ClientError>) {
+        let delay = match self.interrupted_delay {
+            Some(delay) => MAX_INTERRUPTED_DELAY.min(2 * delay),
+            None => {
+                self.feed.push([(self.number, Item::Interrupted(error))]);
+                FIRST_INTERRUPTED_DELAY
+            }
+        };
+        self.interrupted_delay = Some(delay);
+        self.feed.client.shared().runtime.sleep(delay).await;
+        // The broker of a failed disk repeats its error after the leadership has moved.
+        let _ = self.feed.client.find_leader(self.log).await;
     }
 
     /// Prepares the next attempt after an error of the leader.

@@ -387,7 +387,7 @@ impl Consumer {
                 Ok(())
             }
             (Item::Frame(fetched), Some(index)) => self.decode(index, fetched),
-            (Item::Failed(error), Some(index)) => {
+            (Item::Failed(error) | Item::Interrupted(error), Some(index)) => {
                 self.partitions[index].failed = true;
                 Err(*error)
             }

@@ -23,7 +23,7 @@ use super::membership::Membership;
 use super::reader::{Reader, Slot, Until};
 use super::{CommitMode, GroupOptions, GroupPartition, GroupRecord, RebalanceListener};
 use crate::producer::TransactionState;
-use crate::runtime::{Alarm, Either, race};
+use crate::runtime::{Alarm, Either, FOREVER, race};
 use crate::{Client, ClientError, OffsetReset};
 use callbacks::Callbacks;
 use requests::{Requests, Resumable};
@@ -122,7 +122,7 @@ impl GroupConsumer {
             events,
             epoch,
             activity: Arc::clone(&activity),
-            processing_timeout: options.rebalance_timeout,
+            processing_timeout: options.rebalance_timeout.min(FOREVER),
         };
         shared.runtime.spawn(driver.run());
         let committer = Committer {
@@ -645,7 +645,7 @@ pub(crate) fn member_id() -> String {
 
 fn commit_interval(options: &GroupOptions) -> Duration {
     match options.commit {
-        CommitMode::Every(interval) => interval,
+        CommitMode::Every(interval) => interval.min(FOREVER),
         CommitMode::Manual => Duration::ZERO,
     }
 }

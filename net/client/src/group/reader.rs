@@ -37,6 +37,8 @@ pub(super) struct Slot {
     end: Offset,
     open: bool,
     failed: bool,
+    /// Whether the fetcher has reported an error, and has delivered nothing since.
+    interrupted: bool,
     stopped: bool,
     /// Whether the partition is paused. Its fetcher stops as soon as the start offset is known.
     paused: bool,
@@ -161,6 +163,7 @@ impl Reader {
             end: Offset::ZERO,
             open: false,
             failed: false,
+            interrupted: false,
             stopped: false,
             paused: false,
             fetcher: Some(stop),
@@ -276,6 +279,9 @@ impl Reader {
     }
 
     fn handle(&mut self, (number, item): Numbered, until: Until) -> Result<(), ClientError> {
+        if let Some(slot) = self.slots.get_mut(&number) {
+            slot.interrupted = matches!(item, Item::Interrupted(_));
+        }
         match item {
             Item::Frame(fetched) if self.is_selected(number, until) => self.decode(number, fetched),
             Item::Frame(fetched) => {
@@ -303,6 +309,10 @@ impl Reader {
                     slot.failed = true;
                     Err(*error)
                 }
+                _ => Ok(()),
+            },
+            Item::Interrupted(error) => match self.slots.get(&number) {
+                Some(slot) if !slot.stopped => Err(*error),
                 _ => Ok(()),
             },
         }
@@ -351,6 +361,6 @@ impl Reader {
 
 impl Slot {
     fn is_at_end(&self) -> bool {
-        self.failed || self.paused || (self.open && self.position >= self.end)
+        self.failed || self.interrupted || self.paused || (self.open && self.position >= self.end)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -14,11 +14,8 @@ use super::retried_errors::Reports;
 use super::spares::SharedSpares;
 use super::{ProducerOptions, TransactionState, session};
 use crate::channels::{Member, Sessions};
-use crate::runtime::race;
+use crate::runtime::{FOREVER, race};
 use crate::{Client, ClientError, ErrorCode};
-
-/// Thirty years, which can still be added to a time.
-const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 
 /// tokio makes a task yield after 128 acquisitions. With one for each record, a caller that sends as
 /// fast as it can would fill no batch between two rounds.

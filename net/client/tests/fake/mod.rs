@@ -91,6 +91,8 @@ pub(crate) struct State {
     pub(crate) cut_consumers_after: Option<usize>,
     /// The number of streams to reject like a leader that has not learned of the partition yet.
     pub(crate) unknown_partition_errors: u32,
+    /// If set, the error with which partition 0 rejects consumers, and the number that it has rejected.
+    pub(crate) consume_error: Option<(ErrorCode, u32)>,
     /// The kinds of all streams, in order of arrival.
     pub(crate) streams: Vec<StreamKind>,
     lacks_channels: bool,
@@ -334,7 +336,11 @@ impl Server {
 
     fn open_consume(&self, open: ConsumeOpen) -> Result<ConsumeOpened, ErrorCode> {
         self.open_produce(open.log)?;
-        let state = self.state.lock().unwrap();
+        let mut state = self.state.lock().unwrap();
+        if let (Some((code, count)), 0) = (&mut state.consume_error, open.log.partition.0) {
+            *count += 1;
+            return Err(*code);
+        }
         let end = state.ends.get(&open.log.partition.0).copied().unwrap_or(0);
         let start = match open.from {
             OffsetSpec::At(at) => at.0,
