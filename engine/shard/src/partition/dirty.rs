@@ -18,7 +18,8 @@ pub(crate) struct DirtyList {
     queue: RefCell<VecDeque<Weak<Partition>>>,
     added: Notify,
     is_served: Cell<bool>,
-    /// Partitions with a journal write ahead. A log must not be reopened or removed before it ends.
+    /// Partitions whose batches wait for a journal write. The list keeps them alive, because a log
+    /// must not be reopened or removed before that write has ended.
     retained: RefCell<Slab<Rc<Partition>>>,
 }
 

@@ -23,8 +23,10 @@ const PAYBACK: f64 = 100.0;
 const MIN_COPY_RATE: f64 = 0.25;
 
 impl Layout<'_> {
-    /// Relieves the gauges of the current `correction`, and those of `sustained` that the earlier
-    /// goals have left overloaded. Returns the gauges for which it found moves.
+    /// Plans moves that take traffic away from overloaded brokers and shards, each of which is measured
+    /// by a gauge. Those in `correction` are already being corrected, and continue down to the target.
+    /// Those in `sustained` start only if they are still above the trigger after the earlier goals.
+    /// Returns the gauges for which it found moves.
     pub(super) fn balance_traffic(
         &mut self,
         sustained: &Overloads,
