@@ -200,7 +200,7 @@ impl Journaling {
 
     /// Returns the pause between destaging two logs at this fill level.
     pub fn pause(&self, filled: f64) -> Duration {
-        rotation::pause(self.journaled_logs(), filled)
+        rotation::pause(self.group.members(), self.journaled_logs(), filled)
     }
 
     /// Returns whether a log's next write should go through the journal. The log has `new` bytes
