@@ -1,9 +1,10 @@
 //! Admin and metadata requests to a cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use millrace_kafka::{
     ApiKey, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteGroupsRequest,
@@ -11,6 +12,7 @@ use millrace_kafka::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 use millrace_model::{ErrorCode, Offset, PartitionId, TopicId};
+use tokio::sync::Mutex;
 
 use super::connection::Connection;
 use super::security::Security;
@@ -33,6 +35,10 @@ const LATEST: i64 = -1;
 /// First CreateTopics version that can use the broker's default replication factor.
 const DEFAULT_REPLICATION_SINCE: i16 = 4;
 
+/// The time for which one Metadata response serves the connections to a topic's partitions. One
+/// request for each would make the broker describe every partition as often as there are partitions.
+const LEADERS_VALIDITY: Duration = Duration::from_secs(1);
+
 /// The address of each partition's leader, if it has one.
 pub(crate) type Leaders = Vec<Option<Arc<str>>>;
 
@@ -44,6 +50,8 @@ pub(crate) struct Cluster {
     /// The index of the address that responded last.
     preferred: Arc<AtomicUsize>,
     security: Arc<Security>,
+    /// By topic, with the time of the response.
+    recent_leaders: Arc<Mutex<BTreeMap<String, (Leaders, Instant)>>>,
 }
 
 impl Cluster {
@@ -56,6 +64,7 @@ impl Cluster {
         let mut cluster = Self {
             addresses: listed.map(str::to_owned).collect(),
             preferred: Arc::default(),
+            recent_leaders: Arc::default(),
             security: Arc::new(Security::new(access).map_err(BenchError::Options)?),
         };
         if cluster.addresses.is_empty() {
@@ -297,9 +306,19 @@ impl Cluster {
         topic: &str,
         partition: PartitionId,
     ) -> Result<Connection, KafkaError> {
-        let leaders = self.leaders(topic).await?;
-        let leader = leaders.get(partition.0 as usize).and_then(Option::as_ref);
-        self.connect(leader.ok_or(KafkaError::NoLeader)?).await
+        let leader_in = |leaders: &Leaders| leaders.get(partition.0 as usize)?.clone();
+        let mut recent = self.recent_leaders.lock().await;
+        let valid = recent
+            .get(topic)
+            .filter(|(_, at)| at.elapsed() < LEADERS_VALIDITY);
+        let mut leader = valid.and_then(|(leaders, _)| leader_in(leaders));
+        if leader.is_none() {
+            let leaders = self.leaders(topic).await?;
+            leader = leader_in(&leaders);
+            recent.insert(topic.to_owned(), (leaders, Instant::now()));
+        }
+        drop(recent);
+        self.connect(&leader.ok_or(KafkaError::NoLeader)?).await
     }
 
     pub(crate) async fn metadata(
