@@ -86,6 +86,21 @@ fn counts(report: &Report) -> [u64; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_connection_for_each_partition_needs_no_metadata_request_of_its_own() {
+    const PARTITIONS: u64 = 200;
+    let cluster = Cluster::start();
+    let kafka = cluster.kafka();
+    complete(&format!(
+        "consume {kafka} --partitions {PARTITIONS} --fill 1MiB"
+    ));
+    let metrics = cluster.client().await.metrics().await.unwrap();
+    let prefix = r#"millrace_kafka_requests_total{shard="0",api="Metadata"} "#;
+    let requests = metrics.lines().find_map(|line| line.strip_prefix(prefix));
+    let requests: u64 = requests.unwrap().parse().unwrap();
+    assert!(requests < PARTITIONS, "{requests}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_group_reads_every_record_once_and_ends_without_lag() {
     let cluster = Cluster::start();
     for protocol in cluster.protocols() {
