@@ -125,7 +125,7 @@ impl<D: Disk> Log<D> {
         memory: usize,
     ) {
         let (base, next) = (run.base, run.next);
-        self.shared.storage.scheduler.record_written(range.len());
+        self.report_new_bytes(range.len());
         self.add_to_tail_cache(page, memory, Run { range, base, next });
         self.begin_reserved_write(run.next);
     }
@@ -154,7 +154,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the log's generation, or 0 if it has not used the journal.
-    pub(super) fn generation(&self) -> u32 {
+    pub(crate) fn generation(&self) -> u32 {
         self.state().journal.generation()
     }
 

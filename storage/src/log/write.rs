@@ -39,6 +39,12 @@ impl<D: Disk> Log<D> {
         }
     }
 
+    /// Reports bytes that the background work of this log must keep up with.
+    pub(super) fn report_new_bytes(&self, len: usize) {
+        let scheduler = &self.shared.storage.scheduler;
+        scheduler.record_written(len, self.state().settings.cleanup_policy);
+    }
+
     /// Writes until nothing is pending, rolling segments as needed. A failed write latches the log.
     /// Concurrent calls run one after another.
     pub async fn write_pending(&self) {
@@ -93,24 +99,26 @@ impl<D: Disk> Log<D> {
     /// Performs at most `max` writes.
     pub(super) async fn drain_up_to(&self, max: usize, last_block: LastBlock) {
         for _ in 0..max {
-            let scheduler = &self.shared.storage.scheduler;
             let is_catching_up = self.state().write_mode.is_catching_up();
-            let _permit = match is_catching_up && self.pending_bytes() > 0 {
+            let mut permit = match is_catching_up && self.pending_bytes() > 0 {
                 true => {
                     let len = self
                         .pending_bytes()
                         .min(self.shared.storage.limits.append_buffer_bytes);
+                    let scheduler = &self.shared.storage.scheduler;
                     Box::pin(scheduler.admit(IoClass::CatchUp, len)).await
                 }
                 false => None,
             };
             if self.must_park() {
+                // A pause must not occupy the window. The one write after it is not scheduled.
+                permit.take();
                 self.park_writer().await;
             }
             let unjournaled_bytes = self.volatile_bytes();
             let Some(write) = self.submit() else { break };
             if !is_catching_up {
-                scheduler.record_written(unjournaled_bytes.min(write.frames.len()));
+                self.report_new_bytes(unjournaled_bytes.min(write.frames.len()));
             }
             let written = match self.execute(&write, last_block).await {
                 Ok(()) => self.sync_if_needed().await,

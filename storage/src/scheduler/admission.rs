@@ -12,7 +12,7 @@ use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use super::IoClass;
-use super::window::{Window, WriteTotals};
+use super::window::{Window, WriteRates, WriteTotals};
 
 const MIB: f64 = 1024.0 * 1024.0;
 
@@ -87,11 +87,13 @@ const fn weight(class: IoClass) -> u64 {
 
 /// Returns the bytes per second that a class gets in any case. Work that follows the end of a log
 /// must be faster than the producers, or it would never finish.
-fn min_rate(class: IoClass, write_rate: f64) -> f64 {
+fn min_rate(class: IoClass, written: WriteRates) -> f64 {
     match class {
-        IoClass::CatchUp => 16.0 * MIB + 2.0 * write_rate,
-        IoClass::Destage => 8.0 * MIB + 2.0 * write_rate,
-        IoClass::Move | IoClass::Upload => 4.0 * MIB + 1.25 * write_rate,
+        IoClass::CatchUp => 16.0 * MIB + 2.0 * written.all,
+        IoClass::Destage => 8.0 * MIB + 2.0 * written.all,
+        IoClass::Move | IoClass::Upload => 4.0 * MIB + 1.25 * written.all,
+        // A pass reads each new byte twice, and writes it at most once.
+        IoClass::Compaction => 4.0 * MIB + 3.0 * written.compactable,
         IoClass::Read => 8.0 * MIB,
         _ => 4.0 * MIB,
     }
@@ -121,7 +123,7 @@ impl<W: Clone> Admission<W> {
         self.window.update(now, totals);
         let seconds = (now - std::mem::replace(&mut self.updated_at, now)).as_secs_f64();
         for (class, queue) in IoClass::BACKGROUND.into_iter().zip(&mut self.classes) {
-            let earned = seconds * min_rate(class, self.window.write_rate());
+            let earned = seconds * min_rate(class, self.window.write_rates());
             queue.allowance = (queue.allowance + earned).min(MAX_ALLOWANCE);
         }
     }
@@ -169,7 +171,7 @@ impl<W: Clone> Admission<W> {
         let is_head = queue.waiting.keys().next() == Some(&ticket.number);
         let mut until = self.window.check_at();
         if is_head {
-            let rate = min_rate(ticket.class, self.window.write_rate());
+            let rate = min_rate(ticket.class, self.window.write_rates());
             // One byte more makes up for rounding.
             let deficit = Duration::from_secs_f64((1.0 - queue.allowance).max(1.0) / rate);
             until = until.min(self.updated_at + deficit);

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
+use millrace_model::CleanupPolicy;
 use millrace_runtime::{Sleep, now};
 
 use super::admission::{Admission, OPERATION_BYTES, Ticket};
@@ -40,6 +41,7 @@ struct ShardTotals {
     waits: AtomicU64,
     wait_nanos: AtomicU64,
     written_bytes: AtomicU64,
+    compactable_bytes: AtomicU64,
 }
 
 /// A shard's handle on a scheduler. It delays nothing until it is [attached](IoScheduler::attach).
@@ -104,6 +106,7 @@ impl DeviceScheduler {
             waits: sum(|it| &it.waits),
             wait_nanos: sum(|it| &it.wait_nanos),
             written_bytes: sum(|it| &it.written_bytes),
+            compactable_bytes: sum(|it| &it.compactable_bytes),
         }
     }
 
@@ -142,9 +145,12 @@ impl IoScheduler {
     }
 
     /// Records new bytes of a log that is not catching up.
-    pub(crate) fn record_written(&self, len: usize) {
+    pub(crate) fn record_written(&self, len: usize, policy: CleanupPolicy) {
         if let Some(totals) = self.totals() {
             add(&totals.written_bytes, len as u64);
+            if policy.compacts() {
+                add(&totals.compactable_bytes, len as u64);
+            }
         }
     }
 

@@ -39,5 +39,5 @@ impl IoScheduler {
         std::future::ready(None)
     }
 
-    pub(crate) fn record_written(&self, _: usize) {}
+    pub(crate) fn record_written(&self, _: usize, _: millrace_model::CleanupPolicy) {}
 }

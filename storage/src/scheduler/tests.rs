@@ -39,6 +39,8 @@ struct World {
     /// The end of the current period of the budget, and what has been used of it.
     period: (Instant, u64, u64),
     totals: WriteTotals,
+    /// Whether the producer writes to a compacted topic.
+    is_compacted: bool,
     waiting: Vec<(IoClass, Ticket)>,
     /// Each has its start and its end.
     reads: VecDeque<(IoClass, Ticket, Instant, Instant)>,
@@ -57,6 +59,7 @@ impl World {
             idle_at: now,
             period: (now, 0, 0),
             totals: WriteTotals::default(),
+            is_compacted: false,
             waiting: Vec::new(),
             reads: VecDeque::new(),
             writes: VecDeque::new(),
@@ -87,6 +90,7 @@ impl World {
             self.totals.waits += 1;
             self.totals.wait_nanos += (end - start).as_nanos() as u64;
             self.totals.written_bytes += WRITE_LEN;
+            self.totals.compactable_bytes += u64::from(self.is_compacted) * WRITE_LEN;
         }
         if has_producer && self.steps.is_multiple_of(50) {
             let end = self.submit(WRITE_LEN);
@@ -210,6 +214,19 @@ fn an_operation_that_hangs_starves_no_class() {
     let (_, rates) = world.run(4, true, &classes);
     assert!(rates.iter().all(|rate| *rate > 3e6), "{rates:?}");
     assert!(rates[1] > 2.0 * 1000.0 * WRITE_LEN as f64, "{rates:?}");
+}
+
+#[test]
+fn compaction_keeps_up_with_a_compacted_topic_while_the_window_is_closed() {
+    let write_rate = 1000.0 * WRITE_LEN as f64;
+    for is_compacted in [false, true] {
+        let mut world = World::new(LOCAL);
+        world.is_compacted = is_compacted;
+        world.run(1, true, &[]);
+        let _hung = world.admission.request(IoClass::Move, 1 << 30, 2);
+        let (_, rates) = world.run(4, true, &[IoClass::Compaction]);
+        assert_eq!(rates[0] > 3.0 * write_rate, is_compacted, "{rates:?}");
+    }
 }
 
 #[test]

@@ -72,6 +72,15 @@ pub(super) struct WriteTotals {
     pub(super) wait_nanos: u64,
     /// The bytes that were added to logs, except by catch-up.
     pub(super) written_bytes: u64,
+    /// The part of them that belongs to compacted topics.
+    pub(super) compactable_bytes: u64,
+}
+
+/// The bytes per second that were added to logs during an interval.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct WriteRates {
+    pub(super) all: f64,
+    pub(super) compactable: f64,
 }
 
 /// How background I/O has used the window during an interval.
@@ -102,7 +111,7 @@ pub(super) struct Window {
     baseline: Option<f64>,
     debt: f64,
     bytes_at_stall: f64,
-    write_rate: f64,
+    write_rates: WriteRates,
     /// The start of the interval, and the totals at that time.
     start: (Instant, WriteTotals),
     check_at: Instant,
@@ -124,7 +133,7 @@ impl Window {
             baseline: None,
             debt: 0.0,
             bytes_at_stall: f64::INFINITY,
-            write_rate: 0.0,
+            write_rates: WriteRates::default(),
             start: (now, totals),
             check_at: now + INTERVAL,
             settled_at: now,
@@ -141,9 +150,9 @@ impl Window {
         }
     }
 
-    /// Returns the bytes per second that were written to logs in the last interval.
-    pub(super) fn write_rate(&self) -> f64 {
-        self.write_rate
+    /// Returns the rates of the last interval.
+    pub(super) fn write_rates(&self) -> WriteRates {
+        self.write_rates
     }
 
     /// Returns the time before which [`Window::update`] does nothing.
@@ -165,7 +174,10 @@ impl Window {
         }
         self.start = (now, totals);
         let (usage, seconds) = (std::mem::take(&mut self.usage), elapsed.as_secs_f64());
-        self.write_rate = (totals.written_bytes - before.written_bytes) as f64 / seconds;
+        self.write_rates = WriteRates {
+            all: (totals.written_bytes - before.written_bytes) as f64 / seconds,
+            compactable: (totals.compactable_bytes - before.compactable_bytes) as f64 / seconds,
+        };
         if usage.exceeds_minimum {
             self.settled_at = now + SETTLING_TIME;
         }
