@@ -249,7 +249,7 @@ fn the_log_start_offset_advances_and_persists() {
 #[test]
 fn offsets_continue_after_retention_removes_all_segments() {
     let settings = TopicSettings {
-        retention_ms: Some(1000),
+        retention_ms: Some(200_000),
         ..small()
     };
     let mut machine = Machine::new(9, settings);
@@ -313,6 +313,24 @@ fn segments_beyond_retention_are_due_at_once() {
     let report = machine.run(async move { task_log.maintain(now()).await });
     assert!(report.removed > 0);
     assert!(log.next_deadline() > Some(now()));
+}
+
+#[test]
+fn a_roll_makes_segments_beyond_their_retention_time_due() {
+    let settings = TopicSettings {
+        retention_ms: Some(200_000),
+        ..small()
+    };
+    let machine = Machine::new(12, settings);
+    let (log, _) = machine.open();
+    machine.fill(&log, 100);
+    assert!(!log.exceeds_retention_size());
+    let later = Timestamp(now().0 + 200_000);
+    for base in (1000..2000).step_by(10) {
+        log.append_batch(later, &[batch(base, None)]).unwrap();
+        machine.write(&log);
+    }
+    assert!(log.exceeds_retention_size());
 }
 
 #[test]

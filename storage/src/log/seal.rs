@@ -151,6 +151,7 @@ impl<D: Disk> Log<D> {
         segment.stage = end.stage();
         let next = segment.end;
         state.appender.mark_sealed_before(next);
+        state.update_expiry();
         let exceeds_retention = state.expired().segments > 0;
         state.cleanup.set_exceeds_retention(exceeds_retention);
         Ok(())
