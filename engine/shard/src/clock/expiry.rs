@@ -55,6 +55,9 @@ pub struct ClockReport {
     /// The stored or the majority's clock, if the wall clock is beyond it. Other brokers do not adopt
     /// it, but the next run does.
     doubt: Option<ReportedHold>,
+    /// See [`ExpiryClock::is_new`]. It is not stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_new: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +89,8 @@ pub struct ExpiryClock {
     start_hold: Option<Hold>,
     /// Whether the start hold needs a confirmation from another broker to end early.
     is_start_doubted: bool,
+    /// Whether the clock was compared with a stored reading, here or by a broker that reported it.
+    has_history: bool,
     /// How far each other broker's clock is behind this one.
     peers: BTreeMap<BrokerId, i64>,
     /// The size of the last step, and the uptime at which it was noticed.
@@ -103,6 +108,7 @@ impl ExpiryClock {
             holds: Vec::new(),
             start_hold: Some(Hold::new(now.wall_ms)),
             is_start_doubted: false,
+            has_history: false,
             peers: BTreeMap::new(),
             last_step: None,
         }
@@ -117,6 +123,7 @@ impl ExpiryClock {
     pub fn restore(&mut self, stored: &ClockReport) {
         let gap_ms = self.last.wall_ms.saturating_sub(stored.wall_ms);
         self.is_start_doubted = gap_ms > MAX_TRUSTED_GAP_MS;
+        self.has_history = true;
         self.start_hold = Some(Hold::new(gap_ms.max(0)));
         if gap_ms < -TOLERANCE_MS {
             self.last_step = Some((gap_ms, self.uptime_ms));
@@ -169,11 +176,30 @@ impl ExpiryClock {
             self.add(Hold::new(behind_ms));
         }
         self.adopt(&report.holds, behind_ms);
-        if report.doubt.is_none() {
-            // That broker's clock and holds now limit this one.
-            self.is_start_doubted = false;
+        if !report.is_new {
+            self.compare_start(report.doubt, behind_ms);
         }
         (disagrees(behind_ms) && !disagrees(before_ms)).then_some(behind_ms)
+    }
+
+    /// Applies the doubt of a broker that is not new, and whose clock is `behind_ms` behind this one.
+    fn compare_start(&mut self, doubt: Option<ReportedHold>, behind_ms: i64) {
+        match doubt {
+            // That broker's clock and holds now limit this one.
+            None => self.is_start_doubted = false,
+            Some(doubt) if self.is_new() => {
+                self.start_hold = Some(doubt.relative_to(behind_ms));
+                self.is_start_doubted = true;
+            }
+            Some(_) => {}
+        }
+        self.has_history = true;
+    }
+
+    /// Returns whether the broker has just started without a stored clock, as with an empty data
+    /// directory. It cannot know whether its clock has jumped, so it confirms no other clock.
+    const fn is_new(&self) -> bool {
+        !self.has_history && self.uptime_ms < self.hold_ms
     }
 
     /// Forgets the clock of a broker that is no longer active.
@@ -208,6 +234,15 @@ impl ExpiryClock {
             wall_ms: self.last.wall_ms,
             holds: self.holds.iter().map(report).collect(),
             doubt: doubts.max_by_key(|it| it.lag_ms).map(report),
+            is_new: self.is_new(),
+        }
+    }
+
+    /// Returns the report for the next start.
+    pub fn stored_report(&self) -> ClockReport {
+        ClockReport {
+            is_new: false,
+            ..self.report()
         }
     }
 
@@ -283,10 +318,7 @@ impl ExpiryClock {
     /// Adds the holds of a clock that is `behind_ms` behind this one.
     fn adopt<'a>(&mut self, holds: impl IntoIterator<Item = &'a ReportedHold>, behind_ms: i64) {
         for hold in holds {
-            self.add(Hold {
-                lag_ms: hold.lag_ms.saturating_add(behind_ms),
-                age_ms: hold.age_ms.max(0),
-            });
+            self.add(hold.relative_to(behind_ms));
         }
     }
 
@@ -299,6 +331,16 @@ impl ExpiryClock {
         if self.holds.len() > MAX_HOLDS {
             let oldest = self.holds.remove(0);
             self.holds[0].lag_ms = self.holds[0].lag_ms.max(oldest.lag_ms);
+        }
+    }
+}
+
+impl ReportedHold {
+    /// Returns the hold for a clock that is `behind_ms` ahead of the one that reported it.
+    fn relative_to(self, behind_ms: i64) -> Hold {
+        Hold {
+            lag_ms: self.lag_ms.saturating_add(behind_ms),
+            age_ms: self.age_ms.max(0),
         }
     }
 }

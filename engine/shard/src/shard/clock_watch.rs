@@ -65,7 +65,7 @@ impl ClockWatch<'_> {
         if directory.is_stalled() || directories.check_mounted(directory).await.is_err() {
             return false;
         }
-        let report = self.shard.clock.with(|clock| clock.report());
+        let report = self.shard.clock.with(|clock| clock.stored_report());
         let bytes = serde_json::to_vec(&report).expect("a report has no map");
         let stored = directory.storage().store_clock_file(&bytes).await;
         stored

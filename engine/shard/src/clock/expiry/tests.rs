@@ -36,7 +36,7 @@ impl Host {
 
     /// Starts again with a wall clock that is `gap_ms` later.
     fn restart(&mut self, gap_ms: i64) {
-        let stored = self.clock.report();
+        let stored = self.clock.stored_report();
         self.now.wall_ms += gap_ms;
         self.clock = ExpiryClock::new(self.now, HOLD);
         self.clock.restore(&stored);
@@ -213,6 +213,19 @@ fn a_running_broker_confirms_the_clock_of_one_that_was_stopped() {
     hosts.iter_mut().for_each(|it| it.restart(YEAR));
     assert_eq!(run(&mut hosts, 59), [YEAR; 3]);
     assert_eq!(run(&mut hosts, 1), [0; 3]);
+}
+
+#[test]
+fn a_broker_with_an_empty_directory_confirms_no_clock_and_shares_the_doubt() {
+    for empty in 0..3 {
+        let mut hosts = cluster();
+        hosts.iter_mut().for_each(|it| it.restart(YEAR));
+        hosts[empty].clock = ExpiryClock::new(hosts[empty].now, HOLD);
+        assert_eq!(run(&mut hosts, 30), [YEAR; 3]);
+        hosts[empty].restart(0);
+        assert_eq!(run(&mut hosts, 29)[empty], YEAR);
+        assert_eq!(run(&mut hosts, 1), [0; 3]);
+    }
 }
 
 #[test]
