@@ -1,6 +1,6 @@
 //! Navigates sequences of frames that have already been validated.
 
-use millrace_model::{ArchivedFrameHeader, FRAME_HEADER_LEN, Offset, Timestamp};
+use millrace_model::{ArchivedFrameHeader, FRAME_HEADER_LEN, LeaderEpoch, Offset, Timestamp};
 use std::mem::offset_of;
 use std::ops::Range;
 
@@ -115,6 +115,15 @@ pub(crate) fn max_timestamp(frame: &[u8]) -> Timestamp {
     let at = offset_of!(ArchivedFrameHeader, max_timestamp);
     let bytes = frame[at..FRAME_HEADER_LEN].first_chunk();
     Timestamp(i64::from_le_bytes(
+        *bytes.expect("the field lies in the header"),
+    ))
+}
+
+/// Returns the leader epoch of the first frame in a checked run.
+pub(crate) fn first_epoch(bytes: &[u8]) -> LeaderEpoch {
+    let at = offset_of!(ArchivedFrameHeader, leader_epoch);
+    let bytes = bytes[at..FRAME_HEADER_LEN].first_chunk();
+    LeaderEpoch(u32::from_le_bytes(
         *bytes.expect("the field lies in the header"),
     ))
 }

@@ -10,6 +10,7 @@ use crate::layout::{
     KEEP_MARKER_SUFFIX, LOGS_DIR, START_FILE, keep_marker_name, log_dir, offset_in, segment_base,
 };
 use crate::limits::{ReaderMemory, StorageLimits};
+use crate::log::misplaced::SearchScope;
 use crate::log::{Log, LogShared};
 use crate::memory_pressure::MemoryPressureSignal;
 use crate::origin::MisplacedFile;
@@ -114,7 +115,9 @@ pub(crate) struct Shared<D: Disk> {
     next_log: Rc<Cell<u64>>,
     pub(crate) open: RefCell<BTreeMap<LogId, Weak<LogShared<D>>>>,
     /// The files that were in another log's folder when all folders were searched.
-    pub(crate) foreign_files: RefCell<Option<Vec<MisplacedFile>>>,
+    pub(crate) foreign_files: RefCell<Vec<MisplacedFile>>,
+    /// The scope of the search that found them.
+    pub(crate) searched: Cell<Option<SearchScope>>,
     pub(crate) search_gate: Rc<Gate>,
 }
 
@@ -149,6 +152,7 @@ impl<D: Disk> Shared<D> {
             next_log: Rc::default(),
             open: RefCell::default(),
             foreign_files: RefCell::default(),
+            searched: Cell::default(),
             search_gate: Rc::default(),
         }
     }

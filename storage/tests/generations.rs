@@ -1,13 +1,16 @@
 //! Tests logs that use the journal before they have any file. The journal recreates such a log, but
 //! never gives its runs to a later log with the same ID.
 
-use crate::journal::{after_crash, drain, journal, open_journal, open_journaled_log, recovered};
-use crate::support::{ID, Machine, expected, now, small};
+use crate::journal::{
+    OTHER, after_crash, drain, journal, open_journal, open_journaled_log,
+    open_with_recorded_generation, recovered,
+};
+use crate::support::{ID, Machine, batch, expected, now, small};
 
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::{LeaderEpoch, LogId, Offset};
 use millrace_storage::disk::Disk as _;
 use millrace_storage::disk::memory::MemoryDisk;
-use millrace_storage::{Latch, LayoutFeature, Log};
+use millrace_storage::{Latch, LayoutFeature, Log, OpenError, ReplicaCount};
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -32,6 +35,41 @@ fn lose_folder(machine: &Machine) {
         disk.remove_dir_all(&folder()).await.unwrap();
         disk.sync_dir(folder().parent().unwrap()).await.unwrap();
     });
+}
+
+fn use_journal(machine: &Machine, log: &Log<MemoryDisk>) {
+    let log = log.clone();
+    machine.run(async move { log.use_journal().await }).unwrap();
+}
+
+fn open_in_generation(machine: &Machine, is_recorded: bool) -> Log<MemoryDisk> {
+    match is_recorded {
+        true => open_with_recorded_generation(machine),
+        false => open_journaled_log(machine),
+    }
+}
+
+fn open_replica(
+    machine: &Machine,
+    id: LogId,
+    replicas: ReplicaCount,
+) -> Result<Log<MemoryDisk>, OpenError> {
+    let (storage, settings) = (machine.storage.clone(), machine.settings.clone());
+    let opening = async move {
+        storage
+            .open_replica(id, settings, LeaderEpoch(1), now(), replicas)
+            .await
+    };
+    machine.run(opening).map(|(log, _)| log)
+}
+
+/// Returns a crashed machine whose log has `in_files` frames in its files, and two more in the journal.
+fn crashed_with_runs(has_recorded_generation: bool, in_files: u64) -> Machine {
+    let machine = Machine::new(20, small());
+    let log = open_in_generation(&machine, has_recorded_generation);
+    machine.fill(&log, in_files);
+    (0..2).for_each(|_| journal(&machine, &log));
+    after_crash(&machine, 21)
 }
 
 fn remove_log(machine: &Machine) {
@@ -108,6 +146,91 @@ fn a_missing_folder_that_had_records_is_damage() {
 }
 
 #[test]
+fn a_drain_keeps_the_runs_of_a_missing_folder_through_a_crash_at_any_point() {
+    for (has_recorded_generation, in_files) in [(false, 0), (false, 2), (true, 0), (true, 2)] {
+        let journaled = 10 * in_files..10 * in_files + 20;
+        for points in 0.. {
+            let machine = crashed_with_runs(has_recorded_generation, in_files);
+            lose_folder(&machine);
+            machine.disk.crash_after(points);
+            let storage = machine.storage.clone();
+            let draining = async move { storage.drain_journal(0, now(), |_| true).await.unwrap() };
+            let report = machine.tasks.block_on(draining).ok();
+
+            // After a drain, the broker opens logs without the old journal.
+            let machine = after_crash(&machine, points);
+            drain(&machine);
+            let log = open_replica(&machine, ID, ReplicaCount::Single).unwrap();
+            assert_eq!(log.has_damage(), in_files > 0, "{points}");
+            let repaired = log.clone();
+            machine
+                .run(async move { repaired.skip_damage(&[]).await })
+                .unwrap();
+            let records = machine.records(&log, Offset(journaled.start));
+            assert!(
+                records == expected(journaled.clone()),
+                "{points}: {} records",
+                records.len()
+            );
+            if let Some(report) = report {
+                assert_eq!(report.recreated, [ID]);
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_drain_leaves_the_runs_of_a_log_without_its_start_file_in_the_journal() {
+    let machine = crashed_with_runs(true, 2);
+    let disk = machine.disk.clone();
+    machine.run(async move { disk.remove_file(&folder().join("log-start")).await.unwrap() });
+    assert_eq!(drain(&machine).damaged, [ID]);
+    open_journal(&machine);
+    let log = open_replica(&machine, ID, ReplicaCount::Single).unwrap();
+    assert_eq!(machine.records(&log, Offset(0)), expected(0..40));
+}
+
+#[test]
+fn an_only_replica_stays_closed_while_its_folder_is_swapped_with_an_empty_one() {
+    for (has_recorded_generation, in_files) in [(false, 0), (false, 2), (true, 0), (true, 2)] {
+        let machine = crashed_with_runs(has_recorded_generation, in_files);
+        open_journal(&machine);
+        let log = open_replica(&machine, ID, ReplicaCount::Single).unwrap();
+        // The journal knows nothing of these records.
+        machine.fill(&log, 3);
+        let end = log.accepted_end();
+        let machine = after_crash(&machine, 22);
+        let swap = || {
+            let (disk, other) = (
+                machine.disk.clone(),
+                folder().with_file_name(OTHER.to_string()),
+            );
+            machine.run(async move {
+                let temporary = folder().with_extension("swap");
+                disk.create_dir_all(&other).await.unwrap();
+                for (from, to) in [
+                    (&folder(), &temporary),
+                    (&other, &folder()),
+                    (&temporary, &other),
+                ] {
+                    disk.rename(from, to).await.unwrap();
+                }
+            });
+        };
+        swap();
+        open_journal(&machine);
+        assert!(matches!(
+            open_replica(&machine, ID, ReplicaCount::Single),
+            Err(OpenError::Misplaced(_))
+        ));
+        swap();
+        let log = open_replica(&machine, ID, ReplicaCount::Single).unwrap();
+        assert_eq!(machine.records(&log, Offset(0)), expected(0..end.0));
+    }
+}
+
+#[test]
 fn a_crash_at_any_point_of_a_recreation_never_brings_the_deleted_log_back() {
     for points in 0.. {
         let (machine, log) = with_journaled_records(points);
@@ -135,16 +258,39 @@ fn a_crash_at_any_point_of_a_recreation_never_brings_the_deleted_log_back() {
 
 #[test]
 fn a_recreated_log_recovers_only_its_own_runs() {
-    let (machine, log) = with_journaled_records(8);
-    drop(log);
-    remove_log(&machine);
-    let (log, _) = machine.open();
-    let joining = log.clone();
-    machine
-        .run(async move { joining.use_journal().await })
-        .unwrap();
-    journal(&machine, &log);
-    assert_eq!(recovered(&machine, 9).1.accepted_end(), Offset(10));
+    for has_recorded_generation in [false, true] {
+        for (replicas, is_drained) in [
+            (ReplicaCount::Single, false),
+            (ReplicaCount::Unknown, false),
+            (ReplicaCount::Unknown, true),
+        ] {
+            let machine = Machine::new(8, small());
+            let log = open_in_generation(&machine, has_recorded_generation);
+            // The journal keeps all runs that follow one of a log that has not been flushed.
+            let other = open_replica(&machine, OTHER, ReplicaCount::Unknown).unwrap();
+            use_journal(&machine, &other);
+            other.append_batch(now(), &[batch(0, None)]).unwrap();
+            assert!(other.join_journal());
+            (0..3).for_each(|_| journal(&machine, &log));
+            drop(log);
+            remove_log(&machine);
+            let (log, _) = machine.open();
+            use_journal(&machine, &log);
+            journal(&machine, &log);
+
+            let machine = after_crash(&machine, 9);
+            if is_drained {
+                assert_eq!(drain(&machine).damaged, []);
+            }
+            open_journal(&machine);
+            let log = open_replica(&machine, ID, replicas).unwrap();
+            assert_eq!(
+                log.accepted_end(),
+                Offset(10),
+                "{has_recorded_generation} {replicas:?} {is_drained}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use millrace_storage::{
 };
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use support::{ID, Machine, append, expected, now, small};
 
 const PLAN: JournalPlan = JournalPlan {
@@ -41,7 +41,7 @@ pub(crate) fn open_journaled_log(machine: &Machine) -> Log<MemoryDisk> {
 }
 
 /// Like [`open_journaled_log`], for a log that has left the initial generation.
-fn open_with_recorded_generation(machine: &Machine) -> Log<MemoryDisk> {
+pub(crate) fn open_with_recorded_generation(machine: &Machine) -> Log<MemoryDisk> {
     // A log that is opened again while the journal is open starts a new generation.
     drop(open_journaled_log(machine));
     machine.open().0
@@ -80,8 +80,9 @@ fn a_new_journal_grows_until_its_deadline_or_maximum_size() {
     for (seconds, max_blocks, blocks) in [(0, 87, 24), (3600, 87, 80), (3600, 0, 24)] {
         let growth = Some(JournalGrowth {
             max_bytes: max_blocks * BLOCK_LEN as u64,
-            deadline: Duration::from_secs(seconds),
-            now: || Duration::ZERO,
+            max_time: Duration::from_secs(seconds),
+            started_at: Instant::now(),
+            elapsed: |_| Duration::ZERO,
         });
         let machine = Machine::new(1, small());
         let (storage, plan) = (machine.storage.clone(), JournalPlan { growth, ..PLAN });
@@ -268,7 +269,7 @@ fn a_failed_write_does_not_replace_a_later_write() {
 }
 
 /// A second log of the machine.
-const OTHER: LogId = LogId {
+pub(crate) const OTHER: LogId = LogId {
     partition: PartitionId(4),
     ..ID
 };
@@ -353,24 +354,6 @@ fn a_crash_during_a_drain_loses_nothing() {
             "{point}"
         );
     }
-}
-
-#[test]
-fn draining_does_not_recreate_a_removed_log() {
-    let machine = Machine::new(13, small());
-    let log = open_with_recorded_generation(&machine);
-    journal(&machine, &log);
-    let machine = after_crash(&machine, 14);
-    let disk = machine.disk.clone();
-    let dir = PathBuf::from(format!("/data/logs/{ID}"));
-    let removed = dir.clone();
-    machine.run(async move {
-        disk.remove_dir_all(&removed).await.unwrap();
-        disk.sync_dir(removed.parent().unwrap()).await.unwrap();
-    });
-    assert_eq!(drain(&machine).deleted, [ID]);
-    assert_eq!(machine.disk.files(&dir), []);
-    assert_eq!(runs(&machine), 0);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use millrace_model::{LogId, Timestamp};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Directory of all journals, below the data directory.
 const JOURNALS_DIR: &str = "journal";
@@ -39,16 +39,19 @@ pub struct JournalPlan {
 pub struct JournalGrowth {
     /// The maximum size of the file.
     pub max_bytes: u64,
-    /// No chunk is started after this time.
-    pub deadline: Duration,
-    /// The clock of the deadline.
-    pub now: fn() -> Duration,
+    /// No chunk is started once this time has passed since `started_at`.
+    pub max_time: Duration,
+    /// The start of the file's creation.
+    pub started_at: Instant,
+    /// Reads the caller's monotonic clock.
+    pub elapsed: fn(Instant) -> Duration,
 }
 
 impl JournalGrowth {
     fn next(self, shape: Shape) -> Option<Shape> {
+        let has_time = (self.elapsed)(self.started_at) < self.max_time;
         Shape::new(shape.chunk_blocks, shape.chunks + 1)
-            .filter(|it| it.bytes() <= self.max_bytes && (self.now)() < self.deadline)
+            .filter(|it| it.bytes() <= self.max_bytes && has_time)
     }
 }
 

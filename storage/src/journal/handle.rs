@@ -68,8 +68,8 @@ pub(crate) struct Journal<D: Disk> {
     pub(super) core: Arc<Core>,
     /// The progress of this shard's logs.
     logs: RefCell<BTreeMap<LogId, Arc<LogProgress>>>,
-    /// The deleted logs that had runs of the initial generation, each with the serial of a write
-    /// that overwrites those runs at the latest.
+    /// The deleted logs that had runs, each with the serial of a write that overwrites those runs
+    /// at the latest.
     deleted: RefCell<BTreeMap<LogId, u64>>,
     /// The logs with frames to submit.
     pub(super) waiting: RefCell<VecDeque<Weak<LogShared<D>>>>,
@@ -259,7 +259,7 @@ impl<D: Disk> Journal<D> {
     pub(crate) fn forget(&self, id: LogId) {
         self.core.queue().pending.forget(id);
         let progress = self.logs.borrow_mut().remove(&id);
-        if progress.is_some_and(|it| it.has_initial_runs()) {
+        if progress.is_some_and(|it| it.has_had_runs()) {
             let (mut deleted, durable) = (
                 self.deleted.borrow_mut(),
                 self.core.commit.progress().durable,
@@ -277,11 +277,10 @@ impl<D: Disk> Journal<D> {
         self.logs.borrow().contains_key(&id)
     }
 
-    /// Whether the file may hold runs of the initial generation with this ID, needed or not.
-    pub(crate) fn had_initial_runs(&self, id: LogId) -> bool {
+    /// Whether the file may hold runs of any generation with this ID, needed or not.
+    pub(crate) fn had_runs(&self, id: LogId) -> bool {
         let logs = self.logs.borrow();
-        logs.get(&id).is_some_and(|it| it.has_initial_runs())
-            || self.deleted.borrow().contains_key(&id)
+        logs.get(&id).is_some_and(|it| it.has_had_runs()) || self.deleted.borrow().contains_key(&id)
     }
 
     /// Whether the log's latest use of the journal was in the initial generation.

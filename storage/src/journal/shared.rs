@@ -4,11 +4,12 @@ use super::file;
 use super::handle::{Journal, SharedJournal};
 use super::{JournalPlan, JournalReport};
 use crate::disk::{Disk, DiskError};
-use crate::layout::{START_FILE, log_dir};
+use crate::layout::START_FILE;
 use crate::log::Log;
+use crate::log::misplaced::SearchScope;
 use crate::storage::{Shared, Storage};
 use crate::{ChangeError, Latch, OpenError};
-use millrace_model::{LeaderEpoch, LogId, Offset, Timestamp, TopicSettings};
+use millrace_model::{LeaderEpoch, LogId, Timestamp, TopicSettings};
 use std::rc::Rc;
 
 /// Journal statistics. Counters start when the journal is opened. In a shared journal, they and
@@ -39,11 +40,11 @@ pub struct JournalDrainReport {
     /// The number of logs whose journal records are now in their own files. A log with missing
     /// records before them is damaged at that point from now on.
     pub logs: usize,
-    /// Logs without a directory that the journal cannot recreate. They were deleted, so their
-    /// records are dropped.
+    /// Logs without a directory that are no longer placed here. They were moved or deleted, so
+    /// their records are dropped.
     pub deleted: Vec<LogId>,
-    /// Logs without a directory whose records were all in the journal. They exist again, even if
-    /// they were deleted.
+    /// The other logs without a directory. They exist again with the journal's records, even if
+    /// they were deleted, because only the metadata can show that.
     pub recreated: Vec<LogId>,
     /// Logs whose own files are damaged or misplaced, so that nothing can be appended. The journal keeps their
     /// records, which become void if the damage is repaired without it.
@@ -257,19 +258,25 @@ async fn drain_log<D: Disk>(
     now: Timestamp,
     is_placed_here: bool,
 ) -> Result<DrainOutcome, ChangeError> {
-    let is_whole = |it: Rc<Journal<D>>| {
-        is_placed_here && it.is_initial(id) && it.first_initial_offset(id) == Some(Offset::ZERO)
-    };
-    let (entries, outcome) = match storage.disk.list(&log_dir(&storage.root, id)).await {
-        Err(error) if !error.is_not_found() => return Err(error.into()),
-        // Some file systems can lose a folder that has never had a file.
-        Err(_) if storage.journal().is_some_and(is_whole) => (Vec::new(), DrainOutcome::Recreated),
-        Err(_) => return Ok(DrainOutcome::Deleted),
-        Ok(entries) => (entries, DrainOutcome::Complete),
-    };
-    let has_generation = entries.iter().any(|it| it.name == START_FILE);
-    if !has_generation && !storage.find_elsewhere(id).await?.is_empty() {
-        return Ok(DrainOutcome::Damaged);
+    let entries = storage.list_folder(id).await?;
+    if entries.is_none() && !is_placed_here {
+        return Ok(DrainOutcome::Deleted);
+    }
+    let has_generation = entries.iter().flatten().any(|it| it.name == START_FILE);
+    if !has_generation {
+        let elsewhere = storage.find_elsewhere(id, SearchScope::AllFiles).await?;
+        if !elsewhere.is_empty() {
+            return Ok(DrainOutcome::Damaged);
+        }
+    }
+    let last_run = storage.journal().and_then(|journal| {
+        let runs = journal.runs_of(id, journal.last_generation(id)?);
+        runs.last().map(|it| it.run)
+    });
+    let mut outcome = DrainOutcome::Complete;
+    if let (None, Some(run)) = (entries, last_run) {
+        storage.create_folder(id, run.generation).await?;
+        outcome = DrainOutcome::Recreated;
     }
     // The topic's settings are irrelevant here, because nothing is produced, rolled by age or
     // deleted.
@@ -288,6 +295,10 @@ async fn drain_log<D: Disk>(
         Err(OpenError::Misplaced(_)) => return Ok(DrainOutcome::Damaged),
         Err(OpenError::Disk(error)) => return Err(error.into()),
     };
+    if log.generation() == 0 && last_run.is_some_and(|it| log.accepted_end() < it.next) {
+        // Without its log-start file, it is unknown whether the runs continue the log.
+        return Ok(DrainOutcome::Damaged);
+    }
     let result = log.confirm_last_write().await;
     match log.latch_reason() {
         Some(Latch::Damaged { .. }) => match log.preserve_gap().await? {

@@ -4,11 +4,12 @@
 //! before it has any file. Every later generation is random or follows a random one, and is recorded
 //! in the log-start file.
 //!
-//! **Invariant:** a log whose predecessor may still have runs of the initial generation in the journal
-//! never has a folder without a recorded generation.
+//! **Invariant:** a log whose predecessor may still have runs in the journal never has a folder
+//! without a recorded generation. Those runs would be taken for its own, or would hide its runs of
+//! the initial generation.
 
 use super::Log;
-use crate::disk::{Disk, DiskError};
+use crate::disk::{DirEntry, Disk, DiskError};
 use crate::layout::{LOGS_DIR, START_FILE, log_dir, moving_dir};
 use crate::planted::{Planted, is_planted};
 use crate::start_file::StartFile;
@@ -32,28 +33,45 @@ pub(super) fn has_unreadable_start(kept: &[KeptFile]) -> bool {
 }
 
 impl<D: Disk> Shared<D> {
-    /// Whether a journal may hold runs of the initial generation for the log `id`.
-    pub(super) fn may_have_initial_runs(&self, id: LogId) -> bool {
-        let in_own = || self.journal().is_some_and(|it| it.had_initial_runs(id));
+    /// Whether a journal may hold runs of any generation for the log `id`.
+    pub(super) fn may_have_runs(&self, id: LogId) -> bool {
+        let in_own = || self.journal().is_some_and(|it| it.had_runs(id));
         (self.has_undrained_journal.get() || in_own())
             && !is_planted(Planted::JournalGenerationRepeats)
     }
 
-    /// Creates the folder of a new log with a recorded generation, if a crash could otherwise give
-    /// it the runs of a deleted log.
-    pub(super) async fn separate_from_predecessor(&self, id: LogId) -> Result<(), DiskError> {
+    /// Handles a missing folder before recovery creates it. A new log gets a recorded generation, if
+    /// a crash could otherwise give it the runs of a deleted log.
+    pub(super) async fn prepare_folder(&self, id: LogId) -> Result<(), DiskError> {
         // Without a removal, the runs are the log's own, and they recreate it.
-        let has_own_runs = || self.journal().is_some_and(|it| it.knows(id));
-        if !self.may_have_initial_runs(id) || has_own_runs() {
+        let journal = self.journal().filter(|it| it.knows(id));
+        let is_affected = match &journal {
+            Some(journal) => journal.last_generation(id).is_some(),
+            None => self.may_have_runs(id),
+        };
+        if !is_affected || self.list_folder(id).await?.is_some() {
             return Ok(());
         }
-        let (dir, new) = (log_dir(&self.root, id), moving_dir(&self.root, id));
-        match self.disk.list(&dir).await {
-            Err(error) if error.is_not_found() => {}
-            listed => return listed.map(drop),
+        if journal.is_none() {
+            return self.create_folder(id, random_generation()).await;
         }
+        tracing::warn!(log = %id, "the log's folder is missing; it is recreated from the journal, and any later records that were only in the folder are lost");
+        Ok(())
+    }
+
+    /// Returns the entries of a log's folder, or `None` if it is missing.
+    pub(crate) async fn list_folder(&self, id: LogId) -> Result<Option<Vec<DirEntry>>, DiskError> {
+        match self.disk.list(&log_dir(&self.root, id)).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            listed => listed.map(Some),
+        }
+    }
+
+    /// Creates the missing folder of a log, which appears together with its `generation`.
+    pub(crate) async fn create_folder(&self, id: LogId, generation: u32) -> Result<(), DiskError> {
+        let (dir, new) = (log_dir(&self.root, id), moving_dir(&self.root, id));
         let file = StartFile {
-            generation: random_generation(),
+            generation,
             ..StartFile::default()
         };
         self.disk.remove_dir_all(&new).await?;
@@ -92,7 +110,7 @@ impl<'a, D: Disk> Generations<'a, D> {
         if is_member {
             return Ok(());
         }
-        let is_ambiguous = has_lost_generation || storage.may_have_initial_runs(self.log.id());
+        let is_ambiguous = has_lost_generation || storage.may_have_runs(self.log.id());
         if generation == 0 && is_ambiguous {
             return Ok(self.begin_generation(random_generation()).await?);
         }

@@ -13,10 +13,19 @@ use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
 use crate::kept_file::{KeptContent, KeptFile};
 use crate::layout::{
     CHECKPOINT_FILE, DAMAGED_SUFFIX, LOGS_DIR, LOST_FILE, START_FILE, log_dir, log_id, offset_in,
-    segment_base,
+    segment_base, segment_name,
 };
 use crate::origin::{FileKind, MisplacedFile, Origin};
 use crate::storage::Shared;
+
+/// The files of each folder that a search reads. A later variant includes the earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SearchScope {
+    /// The segment at offset 0, which every new log with files has. The cost does not grow with the
+    /// stored data, so this search can follow an ordinary crash.
+    FirstSegment,
+    AllFiles,
+}
 
 /// The file that a log may have recycled, so that it still starts with a deleted segment.
 #[derive(Clone, Copy, Default)]
@@ -95,14 +104,19 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Returns the files of the log `id` in the folders of other logs. The first call reads the start
-    /// of every file, and later ones only the files that were misplaced then.
-    pub(crate) async fn find_elsewhere(&self, id: LogId) -> Result<Vec<MisplacedFile>, DiskError> {
+    /// of every file in `scope`, and later ones only the files that were misplaced then.
+    pub(crate) async fn find_elsewhere(
+        &self,
+        id: LogId,
+        scope: SearchScope,
+    ) -> Result<Vec<MisplacedFile>, DiskError> {
         let _guard = self.search_gate.enter().await;
-        if self.foreign_files.borrow().is_none() {
-            let found = self.search_all_folders().await?;
-            self.foreign_files.replace(Some(found));
+        if self.searched.get() < Some(scope) {
+            let found = self.search_all_folders(scope).await?;
+            self.foreign_files.replace(found);
+            self.searched.set(Some(scope));
         }
-        let candidates = self.foreign_files.borrow().clone().into_iter().flatten();
+        let candidates = self.foreign_files.borrow().clone().into_iter();
         let mut found = Vec::new();
         for file in candidates.filter(|it| it.seed == id.checksum_seed()) {
             let path = log_dir(&self.root, file.folder).join(&file.name);
@@ -117,13 +131,17 @@ impl<D: Disk> Shared<D> {
         Ok(found)
     }
 
-    async fn search_all_folders(&self) -> Result<Vec<MisplacedFile>, DiskError> {
+    async fn search_all_folders(
+        &self,
+        scope: SearchScope,
+    ) -> Result<Vec<MisplacedFile>, DiskError> {
         let mut found = Vec::new();
         for folder in self.list_logs().await? {
             let dir = log_dir(&self.root, folder);
-            // Another log that is being removed or cannot be read must not keep this one closed.
-            let Ok(names) = self.list_attributable(&dir).await else {
-                continue;
+            let names = match scope {
+                SearchScope::FirstSegment => vec![segment_name(Offset::ZERO)],
+                // Another log that is being removed or cannot be read must not keep this one closed.
+                SearchScope::AllFiles => self.list_attributable(&dir).await.unwrap_or_default(),
             };
             for name in names {
                 if let Ok(Some(origin)) = self.read_origin(&dir.join(&name), folder).await
@@ -197,6 +215,6 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// [`DiskError`]; the call can be repeated.
     pub async fn find_elsewhere(&self, id: LogId) -> Result<Vec<MisplacedFile>, DiskError> {
-        self.shared.find_elsewhere(id).await
+        self.shared.find_elsewhere(id, SearchScope::AllFiles).await
     }
 }

@@ -56,7 +56,7 @@ mod journal;
 mod last_block;
 mod load;
 mod maintain;
-mod misplaced;
+pub(crate) mod misplaced;
 mod open;
 mod prepare;
 mod producer_history;

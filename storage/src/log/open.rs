@@ -2,6 +2,7 @@
 
 use super::compact::CompactionControl;
 use super::generation::{Generations, INITIAL_GENERATION};
+use super::misplaced::SearchScope;
 use super::recover::{RepairPlan, recover};
 use super::replay::JournalReplay;
 use super::state::State;
@@ -32,19 +33,25 @@ impl<D: Disk> Log<D> {
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
-        Box::pin(storage.separate_from_predecessor(id)).await?;
+        Box::pin(storage.prepare_folder(id)).await?;
         let (recovered, report) = recover(storage, (id, &dir), now, settings.tiers(), None).await?;
         let written = recovered.appender.written().offset;
-        let lacks_files = |journal: Rc<Journal<D>>| match recovered.generation {
-            0 => journal.last_generation(id).is_some(),
-            INITIAL_GENERATION => {
-                written == Offset::ZERO && journal.first_initial_offset(id) > Some(written)
+        // The log may have lost its log-start file or its segments, perhaps with its whole folder.
+        let search_scope = |journal: Rc<Journal<D>>| match recovered.generation {
+            0 => journal.last_generation(id).map(|_| SearchScope::AllFiles),
+            INITIAL_GENERATION if written == Offset::ZERO => {
+                Some(match journal.first_initial_offset(id)? {
+                    // Runs from offset 0 do not prove that the log has had no direct write since.
+                    Offset::ZERO => SearchScope::FirstSegment,
+                    _ => SearchScope::AllFiles,
+                })
             }
-            _ => false,
+            _ => None,
         };
-        if replica_count == ReplicaCount::Single && storage.journal().is_some_and(lacks_files) {
-            // The log has lost its log-start file or its segments, perhaps with its whole folder.
-            let elsewhere = Box::pin(storage.find_elsewhere(id)).await?;
+        if replica_count == ReplicaCount::Single
+            && let Some(scope) = storage.journal().and_then(search_scope)
+        {
+            let elsewhere = Box::pin(storage.find_elsewhere(id, scope)).await?;
             if !elsewhere.is_empty() {
                 return Err(OpenError::Misplaced(elsewhere));
             }

@@ -115,13 +115,19 @@ pub async fn drain_others(
         let drained = storage
             .drain_journal(journal, clock::timestamp(), is_placed_here)
             .await;
-        let drained = drained.map_err(JournalError::from_error)?;
+        let drained = drained.map_err(|error| {
+            JournalError(format!("the journal {journal} cannot be moved to its logs: {error}; if the number of shards has changed, remove that cause or start with the earlier number"))
+        })?;
         millrace_log::info!(
             journal,
             logs = drained.logs,
             recreated = drained.recreated.len(),
+            dropped = drained.deleted.len(),
             "moved the records of a journal for other shards or another release to their logs"
         );
+        for log in &drained.recreated {
+            millrace_log::warn!(journal, %log, "the log's folder is missing; it is recreated from the journal, and removed again if the log was deleted or reassigned; otherwise any records that were only in the folder are lost");
+        }
         report_foreign_runs(journal, drained.foreign_runs);
         if drained.is_damaged {
             millrace_log::error!(
@@ -241,8 +247,9 @@ async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> 
     let full_bytes = share_bytes * u64::from(group.members());
     plan.growth = directory.state().space().map(|space| JournalGrowth {
         max_bytes: full_bytes.min(space.usable / FREE_SPACE_DIVISOR),
-        deadline: millrace_runtime::wall() + CREATION_TIME,
-        now: millrace_runtime::wall,
+        max_time: CREATION_TIME,
+        started_at: millrace_runtime::now(),
+        elapsed: millrace_runtime::elapsed,
     });
     let created = storage
         .share_journal(group.number(), &plan, &group.file, owns)

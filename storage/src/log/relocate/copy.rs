@@ -123,7 +123,7 @@ impl<D: Disk> LogCopy<D> {
     /// with this ID. The log's writes must be paused.
     pub(super) async fn separate_from_predecessor(&mut self) -> Result<(), DiskError> {
         let id = self.log.id();
-        if self.log.generation() > INITIAL_GENERATION || !self.target.may_have_initial_runs(id) {
+        if self.log.generation() > INITIAL_GENERATION || !self.target.may_have_runs(id) {
             return Ok(());
         }
         let file = StartFile {
