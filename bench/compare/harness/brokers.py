@@ -1,5 +1,6 @@
 """The brokers: each is started in an empty directory, watched through /proc, and stopped by its process id."""
 
+import argparse
 import contextlib
 import os
 import pathlib
@@ -100,9 +101,9 @@ def _server(command, directory):
     return launcher.Server(command, directory / "broker.err", stdout=subprocess.DEVNULL)
 
 
-def _prepare_kafka(config, directory, flush):
+def _prepare_kafka(config, directory, settings):
     port, controller_port = free_port(), free_port()
-    kafka_settings(directory, (port, controller_port), {"log.flush.interval.messages": 1} if flush else {})
+    kafka_settings(directory, (port, controller_port), settings)
     log_dirs = directory / "data"
     # What it makes is the same each time, so it runs once.
     template = install.PLACE / f"formatted-{install.kafka_version()}"
@@ -183,17 +184,25 @@ def _prepare_sink(config, directory, bench):
     return Broker(config, _server([bench, "sink", "--listen", f"127.0.0.1:{port}"], directory), port, directory)
 
 
-def _prepare(config, directory, options, before):
-    if config in ("millrace", "millrace-quic", "portable"):
-        flags = [*options.millrace_flag, *(["--io", "portable"] if config == "portable" else [])]
-        return _prepare_millrace(config, directory, options.binary, flags, before)
+def _binary(config: str, options: argparse.Namespace) -> pathlib.Path:
+    """Returns the program of a configuration of Millrace."""
     if config == "earlier":
-        return _prepare_millrace(config, directory, options.earlier_binary, [], before)
+        return options.earlier_binary
+    return options.cargo_binary if config == "millrace-cargo" else options.binary
+
+
+def _prepare(config, directory, options, load, before):
+    if config in ("millrace", "millrace-quic", "millrace-cargo", "portable"):
+        flags = [*options.millrace_flag, *(["--io", "portable"] if config == "portable" else [])]
+        return _prepare_millrace(config, directory, _binary(config, options), flags, before)
+    if config == "earlier":
+        return _prepare_millrace(config, directory, _binary(config, options), [], before)
     if config.startswith("nats"):
         return _prepare_nats(config, directory, is_durable=config == "nats-durable")
     if config == "sink":
         return _prepare_sink(config, directory, options.bench)
-    return _prepare_kafka(config, directory, flush=config == "kafka-flush")
+    flush = {"log.flush.interval.messages": 1} if config == "kafka-flush" else {}
+    return _prepare_kafka(config, directory, dict(load.kafka_settings) | flush)
 
 
 @contextlib.contextmanager
@@ -209,11 +218,10 @@ def running(config, options, load):
         if load.is_replicated and config == "kafka":
             broker = kafka_cluster.RunningKafkaCluster(directory)
         elif load.is_replicated:
-            binary = options.earlier_binary if config == "earlier" else options.binary
-            broker = MillraceCluster(config, directory, options.binary.with_name("millctl"), binary)
+            broker = MillraceCluster(config, directory, options.binary.with_name("millctl"), _binary(config, options))
         else:
             before = control_groups.inside(limits.enter_context(control_groups.of_memory(load.memory))) if load.memory else []
-            broker = alone = _prepare(config, directory, options, before)
+            broker = alone = _prepare(config, directory, options, load, before)
             alone.start()
         assert broker is not None
         writes = options.writes_per_second or load.writes

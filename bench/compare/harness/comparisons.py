@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from . import brokers, clients, loads, proc
-from .loads import FLUSH, KAFKA, MILLRACE, QUIC
+from .loads import CARGO, FLUSH, KAFKA, MILLRACE, QUIC
 
 ROUNDS = 5
 
@@ -65,15 +65,15 @@ def _series(load: str, *more: str) -> list[Series]:
 
 COMPARISONS = {
     "curve": Comparison(_series("curve", QUIC, FLUSH), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-warm-up"),
-    "bulk": Comparison(_series("bulk", QUIC, FLUSH), dataclasses.replace(SIZES, seconds="4s", warm_seconds="4s")),
-    "keyed-6": Comparison(_series("keyed-6", FLUSH)),
-    "keyed-100": Comparison([Series("keyed-caching", MILLRACE), *_series("keyed-100", FLUSH)]),
-    "keyed-fast": Comparison(_series("keyed-fast", FLUSH)),
-    "keyed-1000": Comparison(_series("keyed-1000", FLUSH)),
-    "keyed-replicated": Comparison(_series("keyed-replicated", QUIC)),
-    "keyed-highest": Comparison(_series("keyed-highest"), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-fast"),
-    "backlog": Comparison(_series("backlog", QUIC)),
-    "single": Comparison(_series("single", QUIC, FLUSH), dataclasses.replace(SIZES, seconds="2s")),
+    "bulk": Comparison(_series("bulk", QUIC, CARGO, FLUSH), dataclasses.replace(SIZES, seconds="15s", warm_seconds="6s")),
+    "keyed-6": Comparison(_series("keyed-6", QUIC, FLUSH)),
+    "keyed-100": Comparison([Series("keyed-caching", MILLRACE), *_series("keyed-100", QUIC, CARGO, FLUSH)]),
+    "keyed-fast": Comparison(_series("keyed-fast", QUIC, FLUSH)),
+    "keyed-1000": Comparison(_series("keyed-1000", QUIC, FLUSH)),
+    "keyed-replicated": Comparison(_series("keyed-replicated", QUIC, CARGO)),
+    "keyed-highest": Comparison(_series("keyed-highest", QUIC), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-fast"),
+    "backlog": Comparison(_series("backlog", QUIC, CARGO)),
+    "single": Comparison(_series("single", QUIC, CARGO, FLUSH), dataclasses.replace(SIZES, seconds="2s")),
     "read-back": Comparison(_series("read-back")),
     "singles": Comparison([Series("caching", MILLRACE), *_series("singles")]),
     "commits": Comparison(_series("commits"), dataclasses.replace(SIZES, singles=400)),
@@ -83,21 +83,23 @@ COMPARISONS = {
 }
 
 # The comparisons of the README, which is written as soon as these have results.
-HEADLINE = ("curve", "bulk", "single", "backlog", "keyed-replicated")
+HEADLINE = ("curve", "keyed-100", "bulk", "single", "backlog", "keyed-replicated")
 
 
 def measure(comparison: Comparison, options: argparse.Namespace) -> list[Run]:
     """Returns the runs of all series. A failed run is recorded, but a failed start or warm-up raises one of `loads.FAILURES`."""
     sizes = QUICK_SIZES if options.quick else comparison.sizes
+    # Cargo's build has a series of its own only beside another build.
+    all_series = [series for series in comparison.series if series.config != CARGO or options.cargo_binary != options.binary]
     rounds: list[list[Run]] = []
     with contextlib.ExitStack() as stack:
         warm = {}
-        for series in () if comparison.is_cold else comparison.series:
+        for series in () if comparison.is_cold else all_series:
             warm[series] = stack.enter_context(_running(series, options))
             _warm_up(warm[series], series, comparison, options)
         for number in range(1 if options.quick else MAX_ROUNDS):
             runs = []
-            for series in reversed(comparison.series) if number % 2 else comparison.series:
+            for series in reversed(all_series) if number % 2 else all_series:
                 with contextlib.nullcontext(warm[series]) if warm else _running(series, options) as broker:
                     _wait_until_idle([pid for each in warm.values() or [broker] for pid in each.pids])
                     runs.append(_run(broker, series, dataclasses.replace(sizes, is_repeat=bool(warm)), options))
@@ -137,7 +139,7 @@ def _warm_up(broker: Any, series: Series, comparison: Comparison, options: argpa
     series = series._replace(load=comparison.warm_up_load or series.load)
     deadline = time.monotonic() + MAX_WARM_UP_SECONDS_PER_JVM * len(broker.pids)
     loads.PUBLISHED_LOADS[series.load].run(broker, options, QUICK_SIZES if options.quick else dataclasses.replace(comparison.sizes, seconds="1s"))
-    if options.quick or series.config in (MILLRACE, QUIC):
+    if options.quick or series.config not in (KAFKA, FLUSH):
         return
     # Repeats the whole run, because new connections and groups also invalidate compiled code.
     warm_runs = 0

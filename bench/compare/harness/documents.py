@@ -5,12 +5,14 @@ import re
 
 from . import headline
 from .comparisons import HEADLINE, ROUNDS, Run
-from .loads import FLUSH, KAFKA, MILLRACE
+from .loads import FLUSH, KAFKA, MILLRACE, QUIC
 from .measurements import KEYED_LOADS, Measurements, table
 from .results import Setup
 
 # The blocks of each document. `<!-- compare:NAME -->` starts a block, and `<!-- /compare -->` ends it.
 BLOCKS = {"README.md": ["headline"], "bench/RESULTS.md": ["curve", "method", "keyed", "batches", "transactions", "queues", "topics"]}
+
+BROKERS = {MILLRACE: "Millrace", KAFKA: "Kafka"}
 
 # In a template, `{ack_p50_ms}` is the median of the figure `ack_p50_us`, in milliseconds.
 KEYED_COLUMNS = {
@@ -66,10 +68,10 @@ def write(root: pathlib.Path, blocks: dict[str, str]) -> None:
         (root / document).write_text(text)
 
 
-def _side_by_side(measured: Measurements, *rows: tuple[str, str, str]) -> str:
-    """Each row has a title, a load and a template."""
-    cells = ([title, *(measured.cell(load, config, template) for config in (MILLRACE, KAFKA))] for title, load, template in rows)
-    return table(["measurement", "Millrace", "Kafka"], *cells)
+def _side_by_side(measured: Measurements, *rows: tuple[str, str, str], columns: dict[str, str] = BROKERS) -> str:
+    """Each row has a title, a load and a template. `columns` has the title of each configuration."""
+    cells = ([title, *(measured.cell(load, config, template) for config in columns)] for title, load, template in rows)
+    return table(["measurement", *columns.values()], *cells)
 
 
 def _method(setup: Setup, measured: Measurements) -> str:
@@ -85,17 +87,19 @@ The median steal time was at most {median:.1%} in each row, and single runs had 
 def _keyed(measured: Measurements) -> str:
     rows = [["partitions, producers, records/s", "broker", *KEYED_COLUMNS]]
     for load, title in KEYED_LOADS.items():
-        caching = [("Millrace, `write.caching`", "keyed-caching", MILLRACE)] if load == "keyed-100" else []
-        for name, source, config in (("Millrace", load, MILLRACE), *caching, ("Kafka", load, KAFKA), ("Kafka, flush", load, FLUSH)):
+        ours = [(headline.NAMES[config], load, config) for config in (QUIC, MILLRACE)]
+        caching = [("The same with `write.caching`", "keyed-caching", MILLRACE)] if load == "keyed-100" else []
+        for name, source, config in (*ours, *caching, ("Kafka", load, KAFKA), ("Kafka, flush", load, FLUSH)):
             if (source, config) in measured.series:
                 cells = [measured.medians(source, config, template) for template in KEYED_COLUMNS.values()]
-                rows.append([title if name == "Millrace" else "", measured.with_remarks(name, source, config), *cells])
+                rows.append([title if config == QUIC else "", measured.with_remarks(name, source, config), *cells])
     limits = _side_by_side(
         measured,
         ("highest rate with a p99 under 50 ms, records/s", "keyed-highest", "{highest_records_s}"),
         ("backlog of 2 GB on 1,000 partitions, cold caches: MB/s", "backlog", "{mb_s}"),
         ("the same: CPU-s per GB", "backlog", "{cpu_s_per_gb}"),
         ("device bytes per delivered byte of that backlog", "backlog", "{read_amplification}"),
+        columns={config: headline.NAMES[config] for config in (QUIC, MILLRACE, KAFKA)},
     )
     return f"{table(*rows)}\n\n{limits}"
 

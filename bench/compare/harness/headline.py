@@ -4,7 +4,7 @@ import statistics
 
 from .comparisons import ROUNDS
 from .curve_chart import Point, draw
-from .loads import FLUSH, KAFKA, MILLRACE, QUIC
+from .loads import CARGO, FLUSH, KAFKA, MILLRACE, QUIC
 from .measurements import Measurements, table
 from .results import Setup
 from .table import number
@@ -12,9 +12,13 @@ from .table import number
 CHART = "docs/headline.svg"
 NAMES = {QUIC: "Millrace, QUIC", MILLRACE: "Millrace, Kafka port", KAFKA: "Kafka, defaults", FLUSH: "Kafka, each write flushed"}
 
+# The table also shows the build that the README's first command runs.
+COLUMNS = {QUIC: NAMES[QUIC], MILLRACE: NAMES[MILLRACE], CARGO: "The same, built by Cargo", KAFKA: NAMES[KAFKA], FLUSH: NAMES[FLUSH]}
+
 # Each row has a title, a load and a template.
 ROWS = (
-    ("Bulk: MB/s", "bulk", "{mb_s}"),
+    ("5,000 keyed records/s: CPU µs per record", "keyed-100", "{cpu_us_per_record}"),
+    ("Bulk under retention: MB/s", "bulk", "{mb_s}"),
     ("Bulk: CPU seconds per GB", "bulk", "{cpu_s_per_gb}"),
     ("Backlog on 1,000 partitions: MB/s", "backlog", "{mb_s}"),
     ("Backlog: CPU seconds per GB", "backlog", "{cpu_s_per_gb}"),
@@ -53,7 +57,8 @@ def blocks(setup: Setup, measured: Measurements) -> dict[str, str]:
     def cell(load: str, config: str, template: str) -> str:
         return measured.cell(load, config, template) if (load, config) in measured.series else ""
 
-    rows = ([title, *(cell(load, config, template) for config in NAMES)] for title, load, template in ROWS)
+    columns = {config: name for config, name in COLUMNS.items() if any(config == each for _, each in measured.series)}
+    rows = ([title, *(cell(load, config, template) for config in columns)] for title, load, template in ROWS)
     method = f"""Figures are medians of {ROUNDS} alternating runs of the {setup["build"]} at `{setup["commit"]}`, \
 on {setup["cores"]} cores ({setup["cpu"]}) that the brokers share with the load, with at most {measured.steal()[0]:.1%} median steal time."""
     failed = [name for config, name in NAMES.items() if any("error" in run for run in measured.series.get(("curve", config), []))]
@@ -65,7 +70,7 @@ Only QUIC is encrypted here, and the chart's latencies include a linger time of 
 
 ![The p99 of acknowledgements against the rate of keyed records, for Millrace and Kafka]({CHART})
 
-{table(["Records of 1 KiB", *NAMES.values()], *rows)}"""
+{table(["Records of 1 KiB", *columns.values()], *rows)}"""
     steps = [["broker", "offered records/s", "reached", "p50, ms", "p99, ms", "broker CPU, µs per record"]]
     for config, name in NAMES.items():
         label = measured.with_remarks(name, "curve", config)

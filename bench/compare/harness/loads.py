@@ -24,6 +24,9 @@ NATS, NATS_DURABLE = "nats", "nats-durable"
 # Millrace with its load over the native protocol.
 QUIC = "millrace-quic"
 
+# The broker of `cargo run --release`, beside a packaged build.
+CARGO = "millrace-cargo"
+
 # Millrace of another build, to see what has changed.
 EARLIER = "earlier"
 
@@ -66,6 +69,9 @@ CURVE_RATES = (5_000, 10_000, 20_000, 40_000, 80_000, 160_000, 320_000, 640_000)
 
 # Each of the bulk load's 64 partitions keeps about 50 MB, so that retention begins within the warm-up.
 BULK_RETENTION = ("--topic-config", f"segment.bytes={16 << 20}", "--topic-config", f"retention.bytes={32 << 20}")
+
+# By default, Kafka applies retention every five minutes and keeps deleted files for another minute, so no run would include that work.
+KAFKA_PROMPT_RETENTION = (("log.initial.task.delay.ms", 1000), ("log.retention.check.interval.ms", 1000), ("log.segment.delete.delay.ms", 0))
 
 # The records of a backlog, as a multiple of `Sizes.records`.
 BACKLOG_FACTOR = 4
@@ -213,6 +219,12 @@ def _of_bench(report):
     return figures
 
 
+def _of_keyed(report: dict[str, Any]) -> Figures:
+    """Adds the broker's CPU time per record, unless no record has completed."""
+    per_gb = report["broker_cpu_seconds_per_gb"]
+    return _of_bench(report) | {"cpu_us_per_record": per_gb and per_gb * SIZE / 1000}
+
+
 def _bench(broker, options, mode, *more, target=None):
     target = target or (["--broker", broker.quic] if broker.config == QUIC else ["--kafka", broker.kafka])
     return clients.bench(options.bench, mode, broker, target, "--label", f"{broker.config}: {mode}", *more)
@@ -238,7 +250,7 @@ def curve(broker: Any, options: Any, sizes: Sizes) -> Figures:
         if not report["ack_latency"] or not report["broker_cpu_seconds_per_gb"]:
             # Nothing completed, so the step has no figures.
             break
-        figures = _of_bench(report) | {"cpu_us_per_record": report["broker_cpu_seconds_per_gb"] * SIZE / 1000}
+        figures = _of_keyed(report)
         steps[str(rate)] = {name: figures[name] for name in ("records_s", "ack_p50_us", "ack_p99_us", "cpu_us_per_record", "is_saturated")}
         if figures["is_saturated"]:
             break
@@ -399,7 +411,7 @@ def _keyed(
         topic = _shared_topic(broker, f"keyed-{partitions}", partitions, replicas, [("write.caching", "true")] if is_caching else [])
         times = ("--duration", sizes.seconds, "--warm-up", warm_up)
         report = _suite(broker, options, "keyed", *topic, *times, "--rate", rate, partitions=None, producers=producers, linger=linger)
-        return _of_bench(report) | {"report": report}
+        return _of_keyed(report) | {"report": report}
 
     return keyed
 
@@ -692,6 +704,8 @@ class Load:
     # What each broker is held to: writes a second, and bytes of memory.
     writes: int | None = None
     memory: int | None = None
+    # Settings of a single Kafka node that differ from its distribution's.
+    kafka_settings: tuple[tuple[str, int], ...] = ()
 
 
 OURS = (EARLIER, MILLRACE)
@@ -746,7 +760,11 @@ LOADS = {
 }
 
 # Loads that only the published comparisons use, because the tables of `run` cannot show them.
-PUBLISHED_LOADS = LOADS | {"curve": Load(curve), "bulk": Load(bulk), "keyed-warm-up": Load(_keyed(100, 10, 20_000, "1ms"))}
+PUBLISHED_LOADS = LOADS | {
+    "curve": Load(curve),
+    "bulk": Load(bulk, kafka_settings=KAFKA_PROMPT_RETENTION),
+    "keyed-warm-up": Load(_keyed(100, 10, 20_000, "1ms")),
+}
 
 # Those whose clients are compiled here.
 OF_RDKAFKA = ("rdkafka", "transactions", "commits", "read-back", "pressure", "singles", "caching")

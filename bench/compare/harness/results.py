@@ -44,9 +44,11 @@ class Results:
 
 
 def current_setup(options: argparse.Namespace) -> Setup:
-    """Describes the programs and the machine. Only millrace-bench records its commit, so the programs must come from one build."""
+    """Describes the programs and the machine. The commit is that of millrace-bench, so the programs beside it must come from one build."""
     report = json.loads(clients.run([options.bench, "produce", "--embedded", "--data-dir", options.dir, "--count", 1, "--warm-up", 0, "--json"]))
     commit, build = describe_build(report["place"]["commit"] or "unknown", options.binary.parent.name)
+    if commit not in (version := clients.run([options.cargo_binary, "--version"]).strip()):
+        raise SetupMismatch(f"{options.cargo_binary} is {version}, but {options.bench} is from {commit}: build both from one commit")
     place, machine_id = proc.place(install.ROOT), pathlib.Path("/etc/machine-id")
     java = subprocess.run(["java", "--version"], capture_output=True, text=True, check=True).stdout.split()[1]
     return {
@@ -54,6 +56,7 @@ def current_setup(options: argparse.Namespace) -> Setup:
         "commit": commit,
         "build": build,
         **{name: _digest(options.binary.with_name(name)) for name in ("millrace", "millrace-bench", "millctl")},
+        "cargo": _digest(options.cargo_binary),
         "kafka": install.kafka_version(),
         "java": java,
         "machine": machine_id.read_text().strip() if machine_id.exists() else platform.node(),
