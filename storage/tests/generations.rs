@@ -42,6 +42,15 @@ fn use_journal(machine: &Machine, log: &Log<MemoryDisk>) {
     machine.run(async move { log.use_journal().await }).unwrap();
 }
 
+/// Returns another log with a run that is not flushed, so that the journal keeps all later ones.
+fn pin_journal(machine: &Machine) -> Log<MemoryDisk> {
+    let other = open_replica(machine, OTHER, ReplicaCount::Unknown).unwrap();
+    use_journal(machine, &other);
+    other.append_batch(now(), &[batch(0, None)]).unwrap();
+    assert!(other.join_journal());
+    other
+}
+
 fn open_in_generation(machine: &Machine, is_recorded: bool) -> Log<MemoryDisk> {
     match is_recorded {
         true => open_with_recorded_generation(machine),
@@ -186,6 +195,7 @@ fn a_drain_leaves_the_runs_of_a_log_without_its_start_file_in_the_journal() {
     let disk = machine.disk.clone();
     machine.run(async move { disk.remove_file(&folder().join("log-start")).await.unwrap() });
     assert_eq!(drain(&machine).damaged, [ID]);
+    // A start with the earlier number of shards.
     open_journal(&machine);
     let log = open_replica(&machine, ID, ReplicaCount::Single).unwrap();
     assert_eq!(machine.records(&log, Offset(0)), expected(0..40));
@@ -266,11 +276,7 @@ fn a_recreated_log_recovers_only_its_own_runs() {
         ] {
             let machine = Machine::new(8, small());
             let log = open_in_generation(&machine, has_recorded_generation);
-            // The journal keeps all runs that follow one of a log that has not been flushed.
-            let other = open_replica(&machine, OTHER, ReplicaCount::Unknown).unwrap();
-            use_journal(&machine, &other);
-            other.append_batch(now(), &[batch(0, None)]).unwrap();
-            assert!(other.join_journal());
+            let _other = pin_journal(&machine);
             (0..3).for_each(|_| journal(&machine, &log));
             drop(log);
             remove_log(&machine);
@@ -291,6 +297,28 @@ fn a_recreated_log_recovers_only_its_own_runs() {
             );
         }
     }
+}
+
+#[test]
+fn a_recreated_log_that_loses_its_start_file_adopts_its_own_generation() {
+    let machine = Machine::new(23, small());
+    let mut log = open_with_recorded_generation(&machine);
+    let _other = pin_journal(&machine);
+    // With several predecessors, an arbitrary generation is unlikely to be the highest.
+    for _ in 0..6 {
+        (0..2).for_each(|_| journal(&machine, &log));
+        drop(log);
+        remove_log(&machine);
+        log = machine.open().0;
+        use_journal(&machine, &log);
+    }
+    journal(&machine, &log);
+    let machine = after_crash(&machine, 24);
+    let disk = machine.disk.clone();
+    machine.run(async move { disk.remove_file(&folder().join("log-start")).await.unwrap() });
+    open_journal(&machine);
+    let log = open_replica(&machine, ID, ReplicaCount::Single).unwrap();
+    assert_eq!(log.accepted_end(), Offset(10));
 }
 
 #[test]

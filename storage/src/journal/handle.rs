@@ -68,9 +68,8 @@ pub(crate) struct Journal<D: Disk> {
     pub(super) core: Arc<Core>,
     /// The progress of this shard's logs.
     logs: RefCell<BTreeMap<LogId, Arc<LogProgress>>>,
-    /// The deleted logs that had runs, each with the serial of a write that overwrites those runs
-    /// at the latest.
-    deleted: RefCell<BTreeMap<LogId, u64>>,
+    /// The deleted logs that had runs.
+    deleted: RefCell<BTreeMap<LogId, DeletedRuns>>,
     /// The logs with frames to submit.
     pub(super) waiting: RefCell<VecDeque<Weak<LogShared<D>>>>,
     pub(super) joined: Rc<Watch>,
@@ -129,6 +128,13 @@ impl Core {
             .lock()
             .expect("no shard has panicked in the journal")
     }
+}
+
+/// What a deleted log has left in the file.
+struct DeletedRuns {
+    highest_generation: u32,
+    /// The serial of a write that overwrites the runs at the latest.
+    overwritten_by: u64,
 }
 
 impl<D: Disk> Journal<D> {
@@ -258,17 +264,25 @@ impl<D: Disk> Journal<D> {
     /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(crate) fn forget(&self, id: LogId) {
         self.core.queue().pending.forget(id);
-        let progress = self.logs.borrow_mut().remove(&id);
-        if progress.is_some_and(|it| it.has_had_runs()) {
+        let highest_generation = self.highest_generation(id);
+        self.logs.borrow_mut().remove(&id);
+        if highest_generation > 0 {
             let (mut deleted, durable) = (
                 self.deleted.borrow_mut(),
                 self.core.commit.progress().durable,
             );
             if deleted.len().is_power_of_two() {
-                deleted.retain(|_, overwritten_by| *overwritten_by > durable);
+                deleted.retain(|_, runs| runs.overwritten_by > durable);
             }
             // Each write takes at least a block, and the runs may still be queued.
-            deleted.insert(id, durable + 2 * u64::from(self.core.label.shape.blocks()));
+            let overwritten_by = durable + 2 * u64::from(self.core.label.shape.blocks());
+            deleted.insert(
+                id,
+                DeletedRuns {
+                    highest_generation,
+                    overwritten_by,
+                },
+            );
         }
     }
 
@@ -277,10 +291,20 @@ impl<D: Disk> Journal<D> {
         self.logs.borrow().contains_key(&id)
     }
 
-    /// Whether the file may hold runs of any generation with this ID, needed or not.
-    pub(crate) fn had_runs(&self, id: LogId) -> bool {
-        let logs = self.logs.borrow();
-        logs.get(&id).is_some_and(|it| it.has_had_runs()) || self.deleted.borrow().contains_key(&id)
+    /// Returns the highest generation of the runs with this ID that the file may hold, needed or
+    /// not. It is 0 if there are none.
+    pub(crate) fn highest_generation(&self, id: LogId) -> u32 {
+        let own = self
+            .logs
+            .borrow()
+            .get(&id)
+            .map(|it| it.highest_generation());
+        let deleted = self
+            .deleted
+            .borrow()
+            .get(&id)
+            .map(|it| it.highest_generation);
+        own.max(deleted).unwrap_or(0)
     }
 
     /// Whether the log's latest use of the journal was in the initial generation.

@@ -31,8 +31,8 @@ pub(crate) struct LogProgress {
     generation: AtomicU64,
     in_log: AtomicU64,
     is_stuck: AtomicBool,
-    /// Whether any run was recovered or submitted.
-    has_had_runs: AtomicBool,
+    /// The highest generation of any run that was recovered or submitted, or 0.
+    highest_generation: AtomicU32,
     /// The number of tasks that are reading the log's runs in place.
     readers: AtomicU32,
     /// See [`PendingRuns::is_due`].
@@ -71,8 +71,8 @@ impl LogProgress {
             },
             len,
         ) = (located_run.run, located_run.len() as u32);
-        if !self.has_had_runs() {
-            self.has_had_runs.store(true, SeqCst);
+        if generation > self.highest_generation() {
+            self.highest_generation.store(generation, SeqCst);
         }
         self.runs().push(RunSize {
             generation,
@@ -96,8 +96,8 @@ impl LogProgress {
         self.generation.load(SeqCst) == u64::from(INITIAL_GENERATION)
     }
 
-    pub(super) fn has_had_runs(&self) -> bool {
-        self.has_had_runs.load(SeqCst)
+    pub(super) fn highest_generation(&self) -> u32 {
+        self.highest_generation.load(SeqCst)
     }
 
     fn needs(&self, generation: u32, next: Offset) -> bool {
@@ -185,7 +185,7 @@ impl PendingRuns {
                 generation: AtomicU64::new(UNOPENED),
                 in_log: AtomicU64::new(0),
                 is_stuck: AtomicBool::new(true),
-                has_had_runs: AtomicBool::new(false),
+                highest_generation: AtomicU32::new(0),
                 readers: AtomicU32::new(0),
                 runs: Mutex::default(),
                 is_due: Arc::clone(&self.is_due),

@@ -20,9 +20,13 @@ use millrace_model::{LogId, Offset};
 /// The generation of a log that has not recorded one. It is lower than all others.
 pub(crate) const INITIAL_GENERATION: u32 = 1;
 
-/// Returns a generation that no earlier log with the same ID has had.
-pub(super) fn random_generation() -> u32 {
-    fastrand::u32(INITIAL_GENERATION + 1..)
+/// The range of the random step from one log's generation to that of the next log with its ID.
+const MAX_SUCCESSOR_STEP: u32 = 1 << 20;
+
+/// Returns a generation that no earlier log with the same ID has had. The upper half of the range is
+/// left for its successors.
+fn random_generation() -> u32 {
+    fastrand::u32(INITIAL_GENERATION + 1..1 << 31)
 }
 
 /// Whether a log-start file was set aside. It may have recorded a later generation, so the log no
@@ -35,9 +39,20 @@ pub(super) fn has_unreadable_start(kept: &[KeptFile]) -> bool {
 impl<D: Disk> Shared<D> {
     /// Whether a journal may hold runs of any generation for the log `id`.
     pub(super) fn may_have_runs(&self, id: LogId) -> bool {
-        let in_own = || self.journal().is_some_and(|it| it.had_runs(id));
-        (self.has_undrained_journal.get() || in_own())
+        (self.has_undrained_journal.get() || self.highest_generation(id) > 0)
             && !is_planted(Planted::JournalGenerationRepeats)
+    }
+
+    pub(super) fn highest_generation(&self, id: LogId) -> u32 {
+        self.journal().map_or(0, |it| it.highest_generation(id))
+    }
+
+    /// Returns a new generation above those of the journal's runs for `id`, because a log that loses
+    /// its log-start file adopts the highest one.
+    pub(super) fn successor_generation(&self, id: LogId) -> u32 {
+        let highest = Some(self.highest_generation(id)).filter(|it| *it > INITIAL_GENERATION);
+        let successor = highest.and_then(|it| it.checked_add(fastrand::u32(1..MAX_SUCCESSOR_STEP)));
+        successor.unwrap_or_else(random_generation)
     }
 
     /// Handles a missing folder before recovery creates it. A new log gets a recorded generation, if
@@ -53,7 +68,7 @@ impl<D: Disk> Shared<D> {
             return Ok(());
         }
         if journal.is_none() {
-            return self.create_folder(id, random_generation()).await;
+            return self.create_folder(id, self.successor_generation(id)).await;
         }
         tracing::warn!(log = %id, "the log's folder is missing; it is recreated from the journal, and any later records that were only in the folder are lost");
         Ok(())
@@ -112,7 +127,8 @@ impl<'a, D: Disk> Generations<'a, D> {
         }
         let is_ambiguous = has_lost_generation || storage.may_have_runs(self.log.id());
         if generation == 0 && is_ambiguous {
-            return Ok(self.begin_generation(random_generation()).await?);
+            let generation = storage.successor_generation(self.log.id());
+            return Ok(self.begin_generation(generation).await?);
         }
         if generation <= INITIAL_GENERATION {
             storage
@@ -129,7 +145,9 @@ impl<'a, D: Disk> Generations<'a, D> {
     pub(super) fn next_generation(&self) -> u32 {
         match self.log.generation() {
             generation if is_planted(Planted::JournalOutlivesTruncation) => generation,
-            ..=INITIAL_GENERATION | u32::MAX => random_generation(),
+            ..=INITIAL_GENERATION | u32::MAX => {
+                self.log.storage().successor_generation(self.log.id())
+            }
             generation => generation + 1,
         }
     }

@@ -21,9 +21,9 @@ use crate::storage::Shared;
 /// The files of each folder that a search reads. A later variant includes the earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SearchScope {
-    /// The segment at offset 0, which every new log with files has. The cost does not grow with the
-    /// stored data, so this search can follow an ordinary crash.
-    FirstSegment,
+    /// The segment at offset 0, and the log-start file that precedes its deletion. The cost does not
+    /// grow with the stored data, so this search can follow an ordinary crash.
+    LogStart,
     AllFiles,
 }
 
@@ -139,7 +139,7 @@ impl<D: Disk> Shared<D> {
         for folder in self.list_logs().await? {
             let dir = log_dir(&self.root, folder);
             let names = match scope {
-                SearchScope::FirstSegment => vec![segment_name(Offset::ZERO)],
+                SearchScope::LogStart => vec![segment_name(Offset::ZERO), START_FILE.to_owned()],
                 // Another log that is being removed or cannot be read must not keep this one closed.
                 SearchScope::AllFiles => self.list_attributable(&dir).await.unwrap_or_default(),
             };

@@ -42,7 +42,7 @@ impl<D: Disk> Log<D> {
             INITIAL_GENERATION if written == Offset::ZERO => {
                 Some(match journal.first_initial_offset(id)? {
                     // Runs from offset 0 do not prove that the log has had no direct write since.
-                    Offset::ZERO => SearchScope::FirstSegment,
+                    Offset::ZERO => SearchScope::LogStart,
                     _ => SearchScope::AllFiles,
                 })
             }

@@ -122,6 +122,47 @@ fn journaled_records_survive_a_kill_with_any_core_count() {
 }
 
 #[test]
+fn an_only_replica_stays_closed_while_a_drain_cannot_move_its_records() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = start(directory.path(), 1);
+    let mut kafka = Kafka::connect(broker.kafka());
+    kafka.topic("t");
+    let produce = |kafka: &mut Kafka, value: &str| {
+        kafka.send(
+            PRODUCE,
+            produce_request(-1, "t", [(0, Some(batch(&[value])))]),
+        );
+        let mut response = produced(kafka.receive(ApiKey::Produce, PRODUCE).1);
+        response.responses.remove(0).partition_responses.remove(0)
+    };
+    // The large batch is in the log's files, and the last one in the journal.
+    let mut end = produce(&mut kafka, &"x".repeat(100_000)).base_offset + 1;
+    while broker.metric("millrace_journal_runs_total") == 0 {
+        end = produce(&mut kafka, "small").base_offset + 1;
+        assert!(end < 2_000, "the journal is not used");
+    }
+    drop(broker);
+
+    let logs = fs::read_dir(directory.path().join("data/logs")).unwrap();
+    let mut folders = logs.map(|entry| entry.unwrap().path());
+    let folder = folders
+        .find(|it| it.join(format!("{:020}.log", 0)).exists())
+        .unwrap();
+    let elsewhere = format!("{}99", folder.to_str().unwrap().strip_suffix('0').unwrap());
+    fs::rename(&folder, &elsewhere).unwrap();
+    let broker = start(directory.path(), 2);
+    let response = produce(&mut Kafka::connect(broker.kafka()), "refused");
+    let message = format!("{:?}", response.error_message);
+    assert!(message.contains("journal/1000"), "{message}");
+    drop(broker);
+
+    fs::rename(&elsewhere, &folder).unwrap();
+    let broker = start(directory.path(), 2);
+    let response = produce(&mut Kafka::connect(broker.kafka()), "next");
+    assert_eq!((response.error_code, response.base_offset), (0, end));
+}
+
+#[test]
 fn a_clean_shutdown_leaves_the_journal_empty() {
     let directory = tempfile::tempdir().unwrap();
     let mut acknowledged = AcknowledgedValues::default();

@@ -7,12 +7,14 @@
 //! therefore includes the shard count, and journals for another count are drained and removed
 //! before any log is opened.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_config::data_dir::DirectorySet;
 use millrace_macros::boxed;
-use millrace_model::{LeaderEpoch, LogId, ShardId};
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, ShardId};
+use millrace_replication::Rejection;
 use millrace_runtime::{random, sleep};
 use millrace_storage::{JournalGrowth, JournalPlan, LayoutFeature};
 
@@ -22,7 +24,7 @@ use super::partitions::RETRY_AFTER;
 use crate::clock;
 use crate::join::JoinAll;
 use crate::partition::{
-    Directory, DirectoryParts, FULL_SPEED_FILL, JournalGroup, Journaling, Partition,
+    Directory, DirectoryParts, FULL_SPEED_FILL, JournalGroup, Journaling, Partition, partition_name,
 };
 
 /// Maximum bytes not yet destaged. They are also kept in memory, so they are further limited to
@@ -104,6 +106,7 @@ pub async fn drain_others(
     let (storage, group) = (&directory.storage, &directory.journal);
     let is_placed_here = |log| set.directory_of(log) == Some(directory.state.index());
     let journals = storage.journals().await.map_err(JournalError::from_error)?;
+    let mut undrained = BTreeMap::new();
     for journal in journals {
         if group.is_current(journal) {
             let log = storage.any_log_in_journal(journal).await;
@@ -144,9 +147,31 @@ pub async fn drain_others(
         }
         for log in &drained.damaged {
             millrace_log::error!(journal, %log, "the log is damaged, so its later records remain in the journal");
+            undrained.insert(*log, journal);
         }
     }
+    directory.state.set_undrained_logs(undrained);
     Ok(())
+}
+
+/// Keeps an only replica closed while a journal that could not be drained has its records, because
+/// it would assign their offsets again.
+pub(super) fn check_drained(
+    shard: &Shard,
+    directory: &Directory,
+    id: LogId,
+) -> Result<(), Rejection> {
+    let Some(journal) = directory.state().undrained_journal(id) else {
+        return Ok(());
+    };
+    let name = partition_name(&shard.metadata.name(id.topic), id);
+    let file = directory.state().path().join(format!("journal/{journal}"));
+    let message = format!(
+        "the log of {name} cannot be opened: its files are damaged, missing or misplaced, and {} has records for it from another number of shards; restore the files, start with that number of shards, or move the journal away to give up those records",
+        file.display()
+    );
+    millrace_log::error!(partition = %name, "{message}");
+    Err(Rejection::new(ErrorCode::KafkaStorageError, message))
 }
 
 fn report_foreign_runs(journal: u32, batches: usize) {

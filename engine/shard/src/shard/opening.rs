@@ -17,7 +17,7 @@ use super::access::{self, affects_access};
 use super::partitions::{Lookup, RETRY_AFTER};
 use super::quotas::{self, affects_quotas};
 use super::storage_services::StoreHead;
-use super::{Shard, dynamic, high_watermarks, in_sync_changes, partition_count};
+use super::{Shard, dynamic, high_watermarks, in_sync_changes, journal, partition_count};
 use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::FindPartition;
@@ -314,7 +314,9 @@ async fn recover(
     };
     high_watermarks::load(shard, &directory).await;
     // The journal may have the only copy of a single replica's records.
-    if copies != ReplicaCount::Single {
+    if copies == ReplicaCount::Single {
+        journal::check_drained(shard, &directory, id)?;
+    } else {
         shard
             .deleted_logs()
             .forget_if_removed(&directory, id)

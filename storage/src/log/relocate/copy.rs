@@ -8,7 +8,7 @@ use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::files::SegmentKey;
 use crate::layout::{CLEAN_SUFFIX, moving_dir, segment_base, segment_name};
 use crate::log::Log;
-use crate::log::generation::{INITIAL_GENERATION, random_generation};
+use crate::log::generation::INITIAL_GENERATION;
 use crate::log::seal::SPARE_SUFFIX;
 use crate::position::Position;
 use crate::segment::{Segment, Stage};
@@ -123,11 +123,14 @@ impl<D: Disk> LogCopy<D> {
     /// with this ID. The log's writes must be paused.
     pub(super) async fn separate_from_predecessor(&mut self) -> Result<(), DiskError> {
         let id = self.log.id();
-        if self.log.generation() > INITIAL_GENERATION || !self.target.may_have_runs(id) {
+        let generation = self.log.generation();
+        let is_latest =
+            generation > INITIAL_GENERATION && generation >= self.target.highest_generation(id);
+        if is_latest || !self.target.may_have_runs(id) {
             return Ok(());
         }
         let file = StartFile {
-            generation: *self.generation.insert(random_generation()),
+            generation: *self.generation.insert(self.target.successor_generation(id)),
             ..self.log.state().start_file()
         };
         self.target

@@ -1,12 +1,13 @@
 //! The identity and the health of one data directory, which all shards share.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
 use millrace_controller::FullFiles;
-use millrace_model::DirectoryId;
+use millrace_model::{DirectoryId, LogId};
 use millrace_replication::cluster::DiskFault;
 
 use super::meta::{META, Meta};
@@ -43,6 +44,8 @@ pub struct DirectoryState {
     failure: OnceLock<String>,
     full_files: FullFiles,
     status: Mutex<Status>,
+    /// The logs whose records a drain has had to leave in a journal, each with its number.
+    undrained_logs: OnceLock<BTreeMap<LogId, u32>>,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +64,16 @@ impl DirectoryState {
             holds_logs: true,
             ..Self::default()
         }
+    }
+
+    /// Records the result of the start's drain, before any log is opened.
+    pub fn set_undrained_logs(&self, logs: BTreeMap<LogId, u32>) {
+        self.undrained_logs.get_or_init(|| logs);
+    }
+
+    /// Returns the number of a journal that is not in use, but has records that `log` may lack.
+    pub fn undrained_journal(&self, log: LogId) -> Option<u32> {
+        self.undrained_logs.get()?.get(&log).copied()
     }
 
     /// Takes the directory offline until the broker restarts. The first reason is kept.
