@@ -435,6 +435,8 @@ def backlog(broker: Any, options: Any, sizes: Sizes) -> Figures:
         for _ in range(2 if broker.config == KAFKA and not options.quick else 0):
             _bench(broker, options, "consume", *topic)
     broker.empty_caches()
+    # Kafka has not restarted, so its logs are open.
+    wire.open_logs(broker.address, "backlog", 1000)
     before = proc.device_read_bytes(broker.pid)
     report = _bench(broker, options, "consume", *topic)
     if report["records"] < records:

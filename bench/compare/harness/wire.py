@@ -5,7 +5,7 @@ import time
 
 from kafka_wire import Connection, Request, array, create_topics, create_topics_results, string
 
-METADATA, API_VERSIONS = 3, 18
+LIST_OFFSETS, METADATA, API_VERSIONS = 2, 3, 18
 
 # The first version that names the topics it wants as later ones do.
 METADATA_VERSION = 1
@@ -58,6 +58,16 @@ def first_partition(address, name):
     leader, _replicas = take("i"), [take("i") for _ in range(take("i"))]
     in_sync = [take("i") for _ in range(take("i"))]
     return None if leader < 0 else (leader, in_sync)
+
+
+def open_logs(address: tuple[str, int], name: str, partitions: int) -> None:
+    """Lists the end offsets of a topic, which makes Millrace recover its logs."""
+    consumer, latest = -1, -1
+    topic = string(name) + array([struct.pack(">iq", partition, latest) for partition in range(partitions)])
+    answer = send(address, Request(LIST_OFFSETS, 1, struct.pack(">i", consumer) + array([topic])))
+    results = answer[4 + len(string(name)) + 4 :]
+    if codes := {code for _partition, code, _timestamp, _offset in struct.iter_unpack(">ihqq", results) if code}:
+        raise Refused(f"the offsets of topic {name} were not listed: errors {sorted(codes)}")
 
 
 def create_topic(address, name, partitions, replicas=1, deadline_seconds=30, settings=()):
