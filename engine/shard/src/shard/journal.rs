@@ -154,24 +154,44 @@ pub async fn drain_others(
     Ok(())
 }
 
-/// Keeps an only replica closed while a journal that could not be drained has its records, because
-/// it would assign their offsets again.
-pub(super) fn check_drained(
-    shard: &Shard,
+/// Keeps a log closed while a journal that could not be drained may have the only copy of its
+/// records, because it would assign their offsets again.
+pub(super) async fn check_drained(
+    shard: &Rc<Shard>,
     directory: &Directory,
     id: LogId,
 ) -> Result<(), Rejection> {
     let Some(journal) = directory.state().undrained_journal(id) else {
         return Ok(());
     };
+    if Box::pin(has_complete_replica(shard, id)).await {
+        return Ok(());
+    }
     let name = partition_name(&shard.metadata.name(id.topic), id);
     let file = directory.state().path().join(format!("journal/{journal}"));
     let message = format!(
-        "the log of {name} cannot be opened: its files are damaged, missing or misplaced, and {} has records for it from another number of shards; restore the files, start with that number of shards, or move the journal away to give up those records",
+        "the log of {name} cannot be opened: its files are damaged, missing or misplaced, and {} has records for it from another number of shards that no available replica is known to have; restore the files, start with that number of shards, or move the journal away to give up those records",
         file.display()
     );
     millrace_log::error!(partition = %name, "{message}");
     Err(Rejection::new(ErrorCode::KafkaStorageError, message))
+}
+
+/// Returns whether another replica that is in sync or eligible has opened its log. Reaching the
+/// stored high watermark is not enough, because the journal's records can be more recent.
+async fn has_complete_replica(shard: &Rc<Shard>, id: LogId) -> bool {
+    let Some(replicas) = shard.replicas().other_replicas.get() else {
+        return false;
+    };
+    for replica in replicas.of(id) {
+        if replica.is_complete
+            && replica.is_online
+            && replicas.describe(replica.broker, id).await.is_some()
+        {
+            return true;
+        }
+    }
+    false
 }
 
 fn report_foreign_runs(journal: u32, batches: usize) {

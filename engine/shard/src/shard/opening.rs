@@ -313,10 +313,9 @@ async fn recover(
         ReplicaCount::Unknown
     };
     high_watermarks::load(shard, &directory).await;
+    journal::check_drained(shard, &directory, id).await?;
     // The journal may have the only copy of a single replica's records.
-    if copies == ReplicaCount::Single {
-        journal::check_drained(shard, &directory, id)?;
-    } else {
+    if copies != ReplicaCount::Single {
         shard
             .deleted_logs()
             .forget_if_removed(&directory, id)

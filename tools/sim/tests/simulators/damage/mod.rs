@@ -11,6 +11,7 @@ mod scenarios;
 mod standalone;
 mod temporary_errors;
 mod truncations;
+mod undrained;
 
 use std::time::Duration;
 
