@@ -37,6 +37,7 @@ MAX_COMPILER_FRACTION = 0.1
 MAX_WARM_UP_SECONDS_PER_JVM = 150
 
 # The `load` and `config` of a run, and either its `error` or its `figures` and its `steal` and `compiler` fractions.
+# A run whose figures were discarded has only its `excess_steal` instead.
 Run = dict[str, Any]
 
 
@@ -57,6 +58,8 @@ class Comparison:
     is_cold: bool = False
     # A shorter load that replaces the measured one in the warm-up.
     warm_up_load: str | None = None
+    # Whether the result is useless without one of its series, as a chart is.
+    needs_all_series: bool = False
 
 
 def _series(load: str, *more: str) -> list[Series]:
@@ -64,7 +67,7 @@ def _series(load: str, *more: str) -> list[Series]:
 
 
 COMPARISONS = {
-    "curve": Comparison(_series("curve", QUIC, FLUSH), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-warm-up"),
+    "curve": Comparison(_series("curve", QUIC, FLUSH), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-warm-up", needs_all_series=True),
     "bulk": Comparison(_series("bulk", QUIC, CARGO, FLUSH), dataclasses.replace(SIZES, seconds="15s", warm_seconds="6s")),
     "keyed-6": Comparison(_series("keyed-6", QUIC, FLUSH)),
     "keyed-100": Comparison([Series("keyed-caching", MILLRACE), *_series("keyed-100", QUIC, CARGO, FLUSH)]),
@@ -109,7 +112,19 @@ def measure(comparison: Comparison, options: argparse.Namespace) -> list[Run]:
             kept = [run for each in rounds for run in each]
             if len(rounds) == ROUNDS and steal_time(kept) <= MAX_STEAL:
                 break
+            if len(rounds) == ROUNDS and not comparison.needs_all_series and (remaining := _without_disturbed_series(kept)):
+                return remaining
     return kept
+
+
+def _without_disturbed_series(runs: list[Run]) -> list[Run] | None:
+    """Discards the figures of a series that alone had too much steal time in every round. Its own load causes that, so more rounds do not help."""
+    for series in {Series(run["load"], run["config"]) for run in runs}:
+        own = [run for run in runs if Series(run["load"], run["config"]) == series]
+        others = [run for run in runs if run not in own]
+        if all(run.get("steal", 0) > MAX_STEAL for run in own) and steal_time(others) <= MAX_STEAL:
+            return others + [series._asdict() | {"excess_steal": run["steal"]} for run in own]
+    return None
 
 
 def _disturbance(runs: list[Run]) -> float:

@@ -38,7 +38,7 @@ class Measurements:
     def medians(self, load: str, config: str, template: str) -> str:
         """Fills the template with the medians of the successful runs, if most runs were successful."""
         runs, figures = self.series.get((load, config)), self._figures(load, config)
-        if not runs:
+        if not runs or "excess_steal" in runs[0]:
             return "not measured"
         if 2 * len(figures) <= len(runs):
             return "failed"
@@ -52,6 +52,8 @@ class Measurements:
     def remarks(self, load: str, config: str) -> str:
         """Describes failed runs, and runs whose figures reflect an overload or a cold JVM."""
         runs, figures = self.series.get((load, config), []), self._figures(load, config)
+        if runs and "excess_steal" in runs[0]:
+            return f"{statistics.median(run['excess_steal'] for run in runs):.0%} steal time"
         remarks = []
         if failed := len(runs) - len(figures):
             remarks.append(f"{failed} of {len(runs)} runs failed")
