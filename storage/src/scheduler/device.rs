@@ -20,6 +20,9 @@ use super::window::WriteTotals;
 use super::{IoClass, MaxSlowdowns};
 use crate::sync::{Mutex, MutexGuard};
 
+/// A shard's moving average covers about this many waits.
+const RECENT_WAITS: u64 = 256;
+
 /// The scheduler of one device.
 #[derive(Debug)]
 pub struct DeviceScheduler {
@@ -40,6 +43,7 @@ struct State {
 struct ShardTotals {
     waits: AtomicU64,
     wait_nanos: AtomicU64,
+    recent_wait_nanos: AtomicU64,
     written_bytes: AtomicU64,
     compactable_bytes: AtomicU64,
 }
@@ -102,7 +106,10 @@ impl DeviceScheduler {
             let values = self.shards.iter().map(|it| field(it).load(Relaxed));
             values.fold(0, u64::wrapping_add)
         };
+        let has_waited = |it: &&ShardTotals| it.waits.load(Relaxed) > 0;
+        let shards = self.shards.iter().filter(has_waited).count().max(1);
         WriteTotals {
+            recent_wait_nanos: sum(|it| &it.recent_wait_nanos) / shards as u64,
             waits: sum(|it| &it.waits),
             wait_nanos: sum(|it| &it.wait_nanos),
             written_bytes: sum(|it| &it.written_bytes),
@@ -139,8 +146,14 @@ impl IoScheduler {
     /// Records that a producer or an in-sync follower has waited for the device.
     pub fn record_wait(&self, wait: Duration) {
         if let Some(totals) = self.totals() {
+            let (nanos, recent) = (wait.as_nanos() as u64, &totals.recent_wait_nanos);
+            let mean = match recent.load(Relaxed) {
+                0 => nanos,
+                mean => mean - mean / RECENT_WAITS + nanos / RECENT_WAITS,
+            };
+            recent.store(mean, Relaxed);
             add(&totals.waits, 1);
-            add(&totals.wait_nanos, wait.as_nanos() as u64);
+            add(&totals.wait_nanos, nanos);
         }
     }
 

@@ -89,6 +89,7 @@ impl World {
         while let Some((start, end)) = self.writes.pop_front_if(|it| it.1 <= now) {
             self.totals.waits += 1;
             self.totals.wait_nanos += (end - start).as_nanos() as u64;
+            self.totals.recent_wait_nanos = (end - start).as_nanos() as u64;
             self.totals.written_bytes += WRITE_LEN;
             self.totals.compactable_bytes += u64::from(self.is_compacted) * WRITE_LEN;
         }
@@ -182,6 +183,22 @@ fn a_reader_at_most_doubles_the_wait_of_producers_on_any_device() {
         assert!(slowdown < 2.0, "{name}: producers wait {slowdown:.2} times");
         assert!(share > min_share, "{name}: the reader keeps {share:.2}");
     }
+}
+
+#[test]
+fn a_disturbance_of_the_first_probe_does_not_raise_the_baseline() {
+    let mut world = World::new(LOCAL);
+    let (alone, _) = world.run(1, true, &[]);
+    world.admission = Admission::new(world.now, world.totals);
+    world.device.latency *= 4;
+    let disturbed_until = world.now + Duration::from_millis(250);
+    while world.now < disturbed_until {
+        world.step(true, &[IoClass::Read]);
+    }
+    world.device = LOCAL;
+    world.run(1, true, &[IoClass::Read]);
+    let (beside, _) = world.run(3, true, &[IoClass::Read]);
+    assert!(beside < 2.0 * alone, "{:.2} times", beside / alone);
 }
 
 #[test]

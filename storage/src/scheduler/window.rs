@@ -4,6 +4,9 @@
 //! The *baseline* is the producers' mean wait while every class stays within its minimum rate.
 //! It depends on the device and the load, so a *probe* closes the window at intervals to measure it.
 //!
+//! The first probe falls into the start of the work, which often disturbs it. The first baseline is
+//! therefore at most the producers' wait before that start.
+//!
 //! A volume with a budget is fast until the budget is spent, and then stalls. Reacting to each
 //! interval alone would return to that point again and again. The excess wait is therefore summed
 //! as a *debt*, and the window grows only after good intervals have repaid it.
@@ -70,10 +73,19 @@ pub(super) struct WriteTotals {
     /// The number of times that a producer or an in-sync follower has waited for the device.
     pub(super) waits: u64,
     pub(super) wait_nanos: u64,
+    /// The moving average of the latest waits, or zero before the first.
+    pub(super) recent_wait_nanos: u64,
     /// The bytes that were added to logs, except by catch-up.
     pub(super) written_bytes: u64,
     /// The part of them that belongs to compacted topics.
     pub(super) compactable_bytes: u64,
+}
+
+impl WriteTotals {
+    fn recent_wait(self) -> Option<f64> {
+        let nanos = self.recent_wait_nanos;
+        (nanos > 0).then(|| (nanos as f64 / 1e9).max(MIN_BASELINE))
+    }
 }
 
 /// The bytes per second that were added to logs during an interval.
@@ -109,6 +121,8 @@ pub(super) struct Window {
     bytes: f64,
     /// In seconds.
     baseline: Option<f64>,
+    /// The producers' wait just before background I/O began, in seconds.
+    earlier_wait: Option<f64>,
     debt: f64,
     bytes_at_stall: f64,
     write_rates: WriteRates,
@@ -131,6 +145,7 @@ impl Window {
             },
             bytes: INITIAL_BYTES,
             baseline: None,
+            earlier_wait: totals.recent_wait(),
             debt: 0.0,
             bytes_at_stall: f64::INFINITY,
             write_rates: WriteRates::default(),
@@ -185,6 +200,7 @@ impl Window {
             // The probe has not begun to measure.
         } else if (waits as f64) < MIN_WAITS_PER_SECOND * seconds {
             (self.phase, self.baseline) = (Phase::NoProducers, None);
+            self.earlier_wait = totals.recent_wait().filter(|_| elapsed > PROBE_PERIOD);
         } else if elapsed > PROBE_PERIOD {
             // Without background I/O, nothing was observed, and the load may be another one now.
             *self = Self::new(now, totals);
@@ -193,6 +209,7 @@ impl Window {
             let mean = (nanos as f64 / 1e9 / waits as f64).max(MIN_BASELINE);
             let allowed = f64::from(usage.max_slowdown.unwrap_or(u32::MAX)) - 1.0;
             let target = 1.0 + AIM * allowed;
+            tracing::trace!(phase = ?self.phase, bytes = self.bytes, mean, baseline = self.baseline, "an interval of background I/O has ended");
             match since >= self.settled_at {
                 true => self.update_baseline(now, mean, target, usage),
                 false => self.limit(now, mean, target, seconds, usage),
@@ -209,9 +226,11 @@ impl Window {
         }
         // One stall must not raise the baseline far, and a lower one applies at once.
         let blend = |old: f64| old.midpoint(mean).min(1.5 * old).min(MAX_ERROR * mean);
-        let baseline = *self.baseline.insert(self.baseline.map_or(mean, blend));
+        let first = self.earlier_wait.map_or(mean, |it| it.min(mean));
+        let baseline = self.baseline.map_or(first, blend);
+        let is_first = self.baseline.replace(baseline).is_none();
         self.last_probe = (now, self.bytes);
-        if self.phase != Phase::Probing || mean <= MAX_ERROR * baseline {
+        if is_first || self.phase != Phase::Probing || mean <= MAX_ERROR * baseline {
             self.phase = Phase::Limiting;
         }
     }
