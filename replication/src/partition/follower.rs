@@ -64,6 +64,8 @@ pub struct Follower {
     high_watermark: Offset,
     /// The latest watermark from the leader.
     watermark: Option<Watermark>,
+    /// The leader's end offset when the latest session began.
+    backlog_end: Offset,
     /// The last requested log start offset.
     requested_start: Offset,
     /// Number of consecutive failures.
@@ -103,6 +105,7 @@ impl Follower {
             state: State::AwaitingDurable,
             high_watermark: start.high_watermark.min(ends.durable),
             watermark: None,
+            backlog_end: Offset::ZERO,
             requested_start: ends.start,
             failures: 0,
             class: PullClass::Live,
@@ -187,6 +190,12 @@ impl Follower {
     #[must_use]
     pub fn class(&self) -> PullClass {
         self.class
+    }
+
+    /// Returns whether the log lacks records that the leader had when the session began.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        self.is_pulling() && self.log.ends().durable < self.backlog_end
     }
 
     /// Returns whether the leader has verified that the logs match and is sending frames.
@@ -395,7 +404,9 @@ impl Follower {
 
     /// Handles a watermark, which implies that the leader has verified that the logs match.
     fn handle_watermark(&mut self, watermark: Watermark, effects: &mut Vec<Effect>) {
-        self.state = State::Pulling;
+        if std::mem::replace(&mut self.state, State::Pulling) != State::Pulling {
+            self.backlog_end = watermark.end;
+        }
         self.failures = 0;
         let newer = |before: Watermark| Watermark {
             high_watermark: before.high_watermark.max(watermark.high_watermark),

@@ -30,6 +30,12 @@ impl<D: Disk> Log<D> {
         self.state_mut().write_mode.set_catching_up(is_catching_up);
     }
 
+    /// See [`Log::set_catching_up`].
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        self.state().write_mode.is_catching_up()
+    }
+
     /// Reports to the device's scheduler how long a producer or a leader has waited for this log to
     /// make a batch durable.
     #[cfg(feature = "files")]
@@ -99,7 +105,7 @@ impl<D: Disk> Log<D> {
     /// Performs at most `max` writes.
     pub(super) async fn drain_up_to(&self, max: usize, last_block: LastBlock) {
         for _ in 0..max {
-            let is_catching_up = self.state().write_mode.is_catching_up();
+            let is_catching_up = self.is_catching_up();
             let mut permit = match is_catching_up && self.pending_bytes() > 0 {
                 true => {
                     let len = self

@@ -57,6 +57,12 @@ impl<'a> Writer<'a> {
                 self.write_cached().await;
                 continue;
             }
+            if self.log().is_catching_up() {
+                // The scheduler limits these writes. Their wait for it would look like a busy device
+                // to the journal's policy, and would withhold a permit from producers.
+                self.write_to_log(None, pin!(self.log().write_next())).await;
+                continue;
+            }
             if self.partition.journal().awaits_journal() {
                 self.write_to_log(None, pin!(self.partition.journal().joined()))
                     .await;
@@ -156,6 +162,10 @@ impl<'a> Writer<'a> {
     }
 
     fn record_written(self, writes: &Writes<'_>, direct_write: Option<&DirectWriteGuard>) {
+        if self.log().is_catching_up() {
+            // The duration would include the wait for the scheduler.
+            return;
+        }
         let duration = writes.record_written(self.log().written_end());
         if let Some((direct_write, duration)) = direct_write.zip(duration) {
             // A leader reports the wait of each batch instead.

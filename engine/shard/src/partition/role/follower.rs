@@ -6,12 +6,16 @@ use millrace_storage::ReplicaRun;
 
 use crate::partition::replicas::{RunPermits, Snapshot, StreamClass};
 
+/// A leader that has more to send fills most runs to at least this length.
+const LONG_RUN_LEN: usize = 128 << 10;
+
 /// A follower's stream, and the data of the leader's current message.
 ///
 /// **Invariant:** frames and snapshots are held only while the state machine handles their message.
 pub(super) struct FollowerState {
     stream: Cell<StreamClass>,
     writes_in_bulk: Cell<bool>,
+    has_had_long_run: Cell<bool>,
     has_followed: Cell<bool>,
     postponements: Cell<u32>,
     frames: Cell<Option<(ReplicaRun, RunPermits)>>,
@@ -23,6 +27,7 @@ impl FollowerState {
         Self {
             stream: Cell::new(StreamClass::Live),
             writes_in_bulk: Cell::new(false),
+            has_had_long_run: Cell::new(false),
             has_followed: Cell::new(false),
             postponements: Cell::new(0),
             frames: Cell::new(None),
@@ -32,6 +37,9 @@ impl FollowerState {
 
     /// Offers frames to the effects of `handle`, and drops them if none has appended them.
     pub(super) fn with_frames(&self, run: ReplicaRun, permits: RunPermits, handle: impl FnOnce()) {
+        if run.len() >= LONG_RUN_LEN {
+            self.has_had_long_run.set(true);
+        }
         let previous = self.frames.replace(Some((run, permits)));
         debug_assert!(previous.is_none(), "messages are handled one at a time");
         handle();
@@ -63,6 +71,12 @@ impl FollowerState {
 
     pub(super) fn begin_session(&self, stream: StreamClass) {
         self.stream.set(stream);
+        self.has_had_long_run.set(false);
+    }
+
+    /// Returns whether the latest session has had a run that is too long to share a device write.
+    pub(super) fn has_had_long_run(&self) -> bool {
+        self.has_had_long_run.get()
     }
 
     /// Records whether the log writes in bulk to catch up, and returns whether that is a change.

@@ -32,8 +32,8 @@ use std::collections::BTreeMap;
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Timestamp};
 use millrace_replication::cluster;
 use millrace_replication::partition::{
-    Acks, Admission, BrokerStatus, FollowerInput, Input, Leader, LogEnds, LogView, PullClass,
-    Replica, Role,
+    Acks, Admission, BrokerStatus, Follower, FollowerInput, Input, Leader, LogEnds, LogView,
+    PullClass, Replica, Role,
 };
 use millrace_storage::Latch;
 
@@ -282,13 +282,7 @@ impl Partition {
                     if follower.is_pulling() {
                         role.follower.record_followed();
                     }
-                    // A delayed write would occupy the catch-up window, and bulk writes are not delayed.
-                    let is_paced = role.follower.stream() == StreamClass::CatchUp;
-                    let must_not_delay = is_paced && self.log.settings().write_caching;
-                    (
-                        None,
-                        must_not_delay || follower.class() == PullClass::CatchUp,
-                    )
+                    (None, self.writes_in_bulk(follower))
                 }
                 Role::Idle(_) => (None, false),
             };
@@ -316,6 +310,22 @@ impl Partition {
             self.configure_log();
             self.log.notify();
         }
+    }
+
+    /// Returns whether a follower syncs several writes at once. Outside the ISR, such writes wait for
+    /// the I/O scheduler.
+    fn writes_in_bulk(&self, follower: &Follower) -> bool {
+        let role = &self.role;
+        let is_far_behind = follower.class() == PullClass::CatchUp;
+        if is_far_behind || role.follower.stream() == StreamClass::Live {
+            return is_far_behind;
+        }
+        let settings = self.log.settings();
+        let is_needed = role.assigned.in_sync_count() < settings.min_insync_replicas as usize;
+        // Records beyond the backlog are not delayed, so that the follower can overtake the producers.
+        let has_long_backlog = follower.has_backlog() && role.follower.has_had_long_run();
+        // A cached write would occupy the catch-up window until it is due.
+        settings.write_caching || has_long_backlog && !is_needed
     }
 
     /// Configures the log for the current role: whether followers stream it, and what it may
