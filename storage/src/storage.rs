@@ -10,6 +10,7 @@ use crate::layout::{
     KEEP_MARKER_SUFFIX, LOGS_DIR, START_FILE, keep_marker_name, log_dir, offset_in, segment_base,
 };
 use crate::limits::{ReaderMemory, StorageLimits};
+use crate::log::folder::PostponedFolders;
 use crate::log::misplaced::SearchScope;
 use crate::log::{Log, LogShared};
 use crate::memory_pressure::MemoryPressureSignal;
@@ -106,6 +107,7 @@ pub(crate) struct Shared<D: Disk> {
     journal: RefCell<Option<Rc<Journal<D>>>>,
     /// See [`Storage::record_undrained_journal`].
     pub(crate) has_undrained_journal: Cell<bool>,
+    pub(crate) postponed: PostponedFolders,
     pub(crate) scheduler: IoScheduler,
     pub(crate) broker: Cell<BrokerId>,
     pub(crate) spawner: RefCell<Option<Spawner>>,
@@ -144,6 +146,7 @@ impl<D: Disk> Shared<D> {
             layout_upgrade: RefCell::default(),
             journal: RefCell::default(),
             has_undrained_journal: Cell::default(),
+            postponed: PostponedFolders::default(),
             scheduler: IoScheduler::default(),
             broker: Cell::new(BrokerId(0)),
             spawner: RefCell::default(),
@@ -347,10 +350,10 @@ impl<D: Disk> Storage<D> {
             Some(log) => Some(log.retire().await),
             None => None,
         };
-        self.shared
-            .disk
-            .remove_dir_all(&log_dir(&self.shared.root, id))
-            .await?;
+        let dir = log_dir(&self.shared.root, id);
+        let removed = self.shared.disk.remove_dir_all(&dir).await;
+        self.shared.postponed.record_removal(&dir);
+        removed?;
         let logs = self.shared.root.join(LOGS_DIR);
         match self.shared.disk.sync_dir(&logs).await {
             Err(error) if !error.is_not_found() => return Err(error),
@@ -368,6 +371,7 @@ impl<D: Disk> Storage<D> {
     /// [`DiskError`]; the call can be repeated.
     pub async fn keep_after(&self, id: LogId, index: u64) -> Result<(), DiskError> {
         let (disk, dir) = (&self.shared.disk, log_dir(&self.shared.root, id));
+        self.shared.require_folder(&dir).await?;
         let mode = OpenMode::CreateNew(Durability::OnSync);
         match disk.open(&dir.join(keep_marker_name(index)), mode).await {
             Err(error) if error.source.kind() != ErrorKind::AlreadyExists => Err(error),

@@ -5,6 +5,7 @@ mod compaction;
 mod crash;
 mod damage;
 mod disk_contract;
+mod folders;
 mod generations;
 mod history;
 mod journal;

@@ -70,7 +70,7 @@ impl<D: Disk> Shared<D> {
         if journal.is_none() {
             return self.create_folder(id, self.successor_generation(id)).await;
         }
-        tracing::warn!(log = %id, "the log's folder is missing; it is recreated from the journal, and any later records that were only in the folder are lost");
+        tracing::warn!(log = %id, "the log's folder is missing; it is recreated from the journal, which is expected if the log was new at a crash; otherwise any later records that were only in the folder are lost");
         Ok(())
     }
 

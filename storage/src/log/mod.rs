@@ -5,7 +5,7 @@
 //! | step | start at | purpose | supporting files |
 //! | --- | --- | --- | --- |
 //! | [`append`] | [`Log::append_batch`] | copies a batch into the append buffer and assigns its offset, without I/O | `state/append`, `producer_input`, `transactions`, `replica` |
-//! | [`mod@write`] | [`Log::write_pending`] | writes the buffers, one write at a time, and advances [`Log::ack_end`] | `journal`, `cached`, `last_block`, `prepare`, `seal` |
+//! | [`mod@write`] | [`Log::write_pending`] | writes the buffers, one write at a time, and advances [`Log::ack_end`] | `journal`, `cached`, `last_block`, `prepare`, `seal`, `folder` |
 //! | [`read`] | [`Log::read`] | reads from the buffers, the caches and the files | `load`, `cursors`, `read_ahead`, `backlog`, `handles`, `remote` |
 //!
 //! [`state`] has everything that changes synchronously, [`open`] has the log's lifecycle, and
@@ -49,6 +49,7 @@ mod copy;
 mod cursors;
 mod damage;
 mod evict;
+pub(crate) mod folder;
 pub(crate) mod generation;
 mod handles;
 mod hole;

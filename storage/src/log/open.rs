@@ -5,7 +5,7 @@ use super::generation::{Generations, INITIAL_GENERATION};
 use super::misplaced::SearchScope;
 use super::recover::{RepairPlan, recover};
 use super::replay::JournalReplay;
-use super::state::State;
+use super::state::{RecoveredLog, State};
 use super::{Log, LogShared};
 use crate::OpenError;
 use crate::disk::{Disk, DiskError};
@@ -34,7 +34,13 @@ impl<D: Disk> Log<D> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
         Box::pin(storage.prepare_folder(id)).await?;
-        let (recovered, report) = recover(storage, (id, &dir), now, settings.tiers(), None).await?;
+        let (recovered, report) = match Box::pin(storage.postpone_folder(id)).await? {
+            true => (
+                RecoveredLog::empty(storage, seed),
+                RecoveryReport::default(),
+            ),
+            false => recover(storage, (id, &dir), now, settings.tiers(), None).await?,
+        };
         let written = recovered.appender.written().offset;
         // The log may have lost its log-start file or its segments, perhaps with its whole folder.
         let search_scope = |journal: Rc<Journal<D>>| match recovered.generation {

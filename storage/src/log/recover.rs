@@ -95,6 +95,7 @@ pub(crate) async fn recover<D: Disk>(
     repair_plan: Option<RepairPlan>,
 ) -> Result<(RecoveredLog<D>, RecoveryReport), OpenError> {
     storage.disk.create_dir_all(dir).await?;
+    storage.postponed.record_created(dir);
     let mut recovery = Recovery {
         storage,
         dir,
@@ -149,6 +150,34 @@ pub(crate) async fn recover<D: Disk>(
         state = recovery.replay().await?;
     }
     Ok(recovery.finish(state).await?)
+}
+
+impl<D: Disk> RecoveredLog<D> {
+    /// Returns what recovery finds in an empty directory.
+    pub(super) fn empty(storage: &Shared<D>, seed: u32) -> Self {
+        let start = LogPosition {
+            segment: Offset::ZERO,
+            position: Position::ZERO,
+            offset: Offset::ZERO,
+        };
+        let limit = storage.limits.append_buffer_bytes;
+        Self {
+            appender: Appender::new(storage.disk.clone(), seed, limit, start, Vec::new()),
+            segments: VecDeque::new(),
+            epochs: LeaderEpochs::default(),
+            producers: Producers::default(),
+            log_start: Offset::ZERO,
+            deleted: None,
+            tier: None,
+            declared_start: None,
+            generation: 0,
+            has_lost_generation: false,
+            latch: None,
+            lost: Vec::new(),
+            set_aside: SetAsideFiles::new(Vec::new(), Vec::new(), None),
+            space: Space::of_file(0),
+        }
+    }
 }
 
 impl<D: Disk> Recovery<'_, D> {

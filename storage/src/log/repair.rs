@@ -285,6 +285,7 @@ impl<D: Disk> Shared<D> {
             self.upgrade_layout(LayoutFeature::of_tiered_log(tier.is_suspended))
                 .await?;
         }
+        self.require_folder(dir).await?;
         match self.disk.remove_file(&new).await {
             Err(error) if !error.is_not_found() => return Err(error),
             _ => {}
@@ -342,6 +343,7 @@ impl<D: Disk> Shared<D> {
     /// Creates a file in place of any leftover from an earlier attempt.
     pub(super) async fn create_temporary(&self, path: &Path) -> Result<D::File, DiskError> {
         let disk = &self.disk;
+        self.require_folder(path.parent().unwrap_or(path)).await?;
         match disk.remove_file(path).await {
             Err(error) if !error.is_not_found() => Err(error),
             _ => {

@@ -186,7 +186,7 @@ impl<'a, D: Disk> Salvage<'a, D> {
 
     /// Lists the segment files, including those beyond the damage at which recovery stopped.
     pub(super) async fn segment_files(&self) -> Result<Vec<Offset>, DiskError> {
-        let entries = self.log.storage().disk.list(self.log.dir()).await?;
+        let entries = self.log.storage().files_in(self.log.dir()).await?;
         Ok(entries
             .iter()
             .filter_map(|it| segment_base(&it.name))

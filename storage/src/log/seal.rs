@@ -165,6 +165,7 @@ impl<D: Disk> Log<D> {
         // A write that failed on a full disk may have left a file of this name open. Data written
         // to that handle would be lost when the file is replaced.
         storage.files.close(self.key(base));
+        storage.require_folder(&self.shared.dir).await?;
         let spare = self.state_mut().spares.pop();
         let len = match spare {
             Some(spare) => self.use_spare(spare, &path).await?,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use millrace_kafka::ApiKey;
+use millrace_kafka::{ApiKey, ListGroupsRequest, Response};
 use millrace_testkit::client::{Kafka, PRODUCE, batch, end_of, produce_request, produced, records};
 use millrace_testkit::process::{BrokerProcess, Launcher};
 
@@ -119,6 +119,41 @@ fn journaled_records_survive_a_kill_with_any_core_count() {
     let mut kafka = Kafka::connect(broker.kafka());
     acknowledged.check(&mut kafka);
     assert_eq!(journals(directory.path()), [] as [String; 0]);
+}
+
+/// Starts a broker with two small journals, which `journal = auto` creates for its 200 partitions.
+fn start_wide(directory: &Path, cores: u32) -> BrokerProcess {
+    launcher(directory, cores)
+        .args(["--shard-pinned", "false", "--shard-memory-bytes", "16MiB"])
+        .args(["--num-partitions", "200"])
+        .start()
+}
+
+#[test]
+fn records_and_groups_of_logs_without_a_folder_survive_a_kill() {
+    const GROUPS: usize = 100;
+    for cores_after_kill in [2, 3] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut broker = start_wide(directory.path(), 2);
+        let mut kafka = Kafka::connect(broker.kafka());
+        kafka.topic("t");
+        broker.wait_for_log("go through a journal");
+        let mut acknowledged = AcknowledgedValues::default();
+        let value = acknowledged.send(&mut kafka);
+        acknowledged.receive(&mut kafka, &value);
+        for group in 0..GROUPS {
+            kafka.commit(&format!("group {group}"), "t", &[(0, 1)]);
+        }
+        broker.kill();
+
+        let broker = start_wide(directory.path(), cores_after_kill);
+        let mut kafka = Kafka::connect(broker.kafka());
+        let Response::ListGroups(listed) = kafka.call(5, ListGroupsRequest::default()) else {
+            panic!("unexpected response");
+        };
+        assert_eq!((listed.error_code, listed.groups.len()), (0, GROUPS));
+        acknowledged.check(&mut kafka);
+    }
 }
 
 #[test]

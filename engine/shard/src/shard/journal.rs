@@ -1,7 +1,7 @@
 //! The shard's journal in each directory: creates and opens it, and destages its batches.
 //!
-//! The file is created when it is first needed. From then on it is read at every start, before any
-//! log is opened. `partition/journaling` decides which batches go to the journal.
+//! The file is created when it is first needed, or when many logs are new. From then on it is read
+//! at every start, before any log is opened. `partition/journaling` decides which batches go to it.
 //!
 //! **Invariant:** a journal's contents belong to the shards that own the logs. The journal's number
 //! therefore includes the shard count, and journals for another count are drained and removed
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use millrace_config::data_dir::DirectorySet;
 use millrace_macros::boxed;
-use millrace_model::{ErrorCode, LeaderEpoch, LogId, ShardId};
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, ShardId, TopicId, is_internal_topic};
 use millrace_replication::Rejection;
 use millrace_runtime::{random, sleep};
 use millrace_storage::{JournalGrowth, JournalPlan, LayoutFeature};
@@ -55,6 +55,10 @@ const MIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// Minimum interval between fill level computations, which iterate over all runs.
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The journals are created in advance once new topics have brought this many logs for each of them,
+/// if they take only a small part of the free space.
+const MANY_LOGS: usize = 64;
 
 /// Retry delay after the journal could not be created.
 const CREATE_RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -129,7 +133,7 @@ pub async fn drain_others(
             "moved the records of a journal for other shards or another release to their logs"
         );
         for log in &drained.recreated {
-            millrace_log::warn!(journal, %log, "the log's folder is missing; it is recreated from the journal, and removed again if the log was deleted or reassigned; otherwise any records that were only in the folder are lost");
+            millrace_log::warn!(journal, %log, "the log's folder is missing; it is recreated from the journal, and removed again if the log was deleted or reassigned; unless the log was new at a crash, any records that were only in the folder are lost");
         }
         report_foreign_runs(journal, drained.foreign_runs);
         if drained.is_damaged {
@@ -380,6 +384,34 @@ impl ShardJournals<'_> {
     fn journaling(self, directory: &Directory) -> Rc<Journaling> {
         self.shard.replicas();
         Rc::clone(&directory.journaling)
+    }
+
+    /// Has the journals created once many logs are new, because that takes longer than their first
+    /// batches should wait.
+    pub(super) fn topic_created(self, id: TopicId) {
+        let (shard, directories) = (self.shard, self.shard.directories());
+        if !shard.membership.is_registered() || is_internal_topic(&shard.metadata.name(id)) {
+            return;
+        }
+        let count = {
+            let cluster = shard.metadata.cluster();
+            let logs = cluster.topic(id).into_iter().flat_map(|it| it.logs());
+            logs.filter(|(log, _)| shard.metadata.has_replica(*log))
+                .count()
+        };
+        for directory in directories.online() {
+            let (group, journaling) = (directory.journal(), &directory.journaling);
+            let journals = directories.all().len() * usize::from(group.journals());
+            if journaling.count_assigned_logs(count) < MANY_LOGS * journals {
+                continue;
+            }
+            let plan = plan(group, shard.info.epoch(), shard.budget().limit());
+            let bytes = u64::from(plan.chunks * plan.chunk_blocks) * BLOCK_LEN as u64;
+            let space = directory.state().space();
+            if space.is_some_and(|it| bytes <= it.usable / FREE_SPACE_DIVISOR) {
+                journaling.request_file();
+            }
+        }
     }
 
     /// Destages a log's journal entries. Returns `false` if this should be retried.

@@ -146,7 +146,10 @@ impl Shard {
                     }
                     NamedKind::Group | NamedKind::ClientMetrics => {}
                 },
-                Changed::TopicCreated(id) => self.assignments().open_replicas(Some(*id)),
+                Changed::TopicCreated(id) => {
+                    self.journals().topic_created(*id);
+                    self.assignments().open_replicas(Some(*id));
+                }
                 Changed::Partition { log, .. } => {
                     self.assignments().partition_changed(*log);
                     high_watermarks::store_if_below_min_in_sync(self, *log);

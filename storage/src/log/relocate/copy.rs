@@ -20,8 +20,8 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// The size of one read and one write.
-const CHUNK_LEN: u64 = 1 << 20;
+/// The size of one read and one write. A producer's write can wait for a whole one.
+const CHUNK_LEN: u64 = 256 << 10;
 
 /// The progress of a move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl<D: Disk> LogCopy<D> {
     /// Durably copies the files that are neither segments nor disposable.
     pub(super) async fn copy_other_files(&self) -> Result<(), DiskError> {
         let (disk, dir) = (&self.log.storage().disk, self.log.dir());
-        for entry in disk.list(dir).await? {
+        for entry in self.log.storage().files_in(dir).await? {
             let name = entry.name;
             let is_disposable = name.ends_with(SPARE_SUFFIX) || name.ends_with(CLEAN_SUFFIX);
             if entry.is_dir || is_disposable || segment_base(&name).is_some() {

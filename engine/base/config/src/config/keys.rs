@@ -381,8 +381,9 @@ settings! {
     disk_background_slowdown: Unlimited<NonZeroU32> = "disk.background.max.slowdown", "2", Live;
     /// Whether small batches of many partitions are made durable by one write to a shared journal
     /// and written to their logs later: auto (when small writes overlap or IOPS run out), on, or off. Each
-    /// shard allocates 64 MiB of disk for its journal on first use. Beyond 512 MiB in total,
-    /// new journals get only what the disk writes in 500 ms, and at most 2% of its free space.
+    /// shard allocates 64 MiB of disk for its journal on first use, or when many partitions are
+    /// created. Beyond 512 MiB in total, new journals get only what the disk writes in 500 ms,
+    /// and at most 2% of its free space.
     journal: JournalUse = "journal", "auto", Restart;
 
     /// Maximum number of connections to the broker. Further connections are rejected. The default

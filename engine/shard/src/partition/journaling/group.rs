@@ -88,7 +88,7 @@ impl JournalGroup {
     }
 
     /// Returns the number of journals on the device.
-    pub(super) fn journals(&self) -> u8 {
+    pub(crate) fn journals(&self) -> u8 {
         JOURNALS.min(self.shards.get())
     }
 

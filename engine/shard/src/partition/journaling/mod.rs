@@ -71,6 +71,8 @@ pub struct Journaling {
     writers: Arc<DirectWriters>,
     file: Cell<File>,
     file_requested: Notify,
+    /// The broker's logs in the topics that were created since its start.
+    assigned_logs: Cell<usize>,
     /// The time until which new logs wait for the file. They do so at most once.
     file_deadline: Cell<Option<Instant>>,
     file_wait_ended: Notify,
@@ -107,6 +109,7 @@ impl Journaling {
             writers,
             file: Cell::new(file),
             file_requested: Notify::default(),
+            assigned_logs: Cell::new(0),
             file_deadline: Cell::new(None),
             file_wait_ended: Notify::default(),
             has_writer: Cell::new(false),
@@ -124,6 +127,21 @@ impl Journaling {
     /// Resolves when a journal is needed but does not exist.
     pub fn file_requested(&self) -> Notified<'_> {
         self.file_requested.notified()
+    }
+
+    /// Has the journal file created, unless it exists or the journal is disabled.
+    pub(crate) fn request_file(&self) {
+        if self.file.get() == File::Missing && self.group.mode != JournalUse::Off {
+            self.file.set(File::Requested);
+            self.storage.expect_journal();
+            self.file_requested.notify();
+        }
+    }
+
+    /// Adds the logs of a new topic, and returns the total.
+    pub(crate) fn count_assigned_logs(&self, count: usize) -> usize {
+        self.assigned_logs.update(|it| it + count);
+        self.assigned_logs.get()
     }
 
     /// Returns whether the journal file has been requested and is not open yet.
@@ -208,13 +226,19 @@ impl Journaling {
     fn should_journal(&self, new: usize, pending: usize) -> bool {
         let decisions = self.decisions.get();
         if self.file.get() != File::Open {
-            if self.file.get() == File::Missing && decisions.should_use_journal {
-                self.file.set(File::Requested);
-                self.file_requested.notify();
+            if decisions.should_use_journal {
+                self.request_file();
             }
             return false;
         }
         !self.is_full.get() && decisions.should_journal(new, pending)
+    }
+
+    /// Returns whether a log without files should send `new` bytes through the journal under any load,
+    /// which takes one operation of the device instead of ten.
+    fn accepts_new_log(&self, new: usize) -> bool {
+        let is_usable = self.file.get() == File::Open && !self.is_full.get();
+        is_usable && self.group.mode == JournalUse::Auto && new < SMALL_WRITE
     }
 
     /// Wakes the shard's journal task, or starts it on first use.

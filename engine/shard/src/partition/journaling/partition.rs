@@ -93,13 +93,13 @@ impl<'a> JournalMember<'a> {
     pub(in crate::partition) fn join(self) -> bool {
         let (new, pending) = (self.log().volatile_bytes(), self.log().pending_bytes());
         let journaling = &self.partition.directory().journaling;
-        if !self.partition.member.has_had_batch.replace(true)
-            && self.is_new()
-            && !self.log().settings().write_caching
-        {
+        let lacks_segment = self.is_new() && !self.log().settings().write_caching;
+        if !self.partition.member.has_had_batch.replace(true) && lacks_segment {
             journaling.record_new_log(new);
         }
-        if !journaling.should_journal(new, pending) {
+        if !(journaling.should_journal(new, pending)
+            || lacks_segment && journaling.accepts_new_log(pending))
+        {
             return false;
         }
         match self.partition.member.membership.get() {

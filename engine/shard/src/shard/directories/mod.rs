@@ -138,11 +138,15 @@ impl<'a> Directories<'a> {
                 placed.retain(|log| set.directory_of(*log) == Some(directory.index()));
                 Ok(placed)
             };
+            // A new log has no folder until its records leave the journal, so these come first.
+            let journaled = directory.storage().journal_logs();
             let found = or(placed, directory.storage().directories()).await;
             if directory.is_online() {
-                logs.extend(found?);
+                logs.extend(found?.into_iter().chain(journaled));
             }
         }
+        logs.sort_unstable();
+        logs.dedup();
         Ok(logs)
     }
 
