@@ -7,11 +7,11 @@ use crate::index::IndexEntry;
 use crate::layout::{START_FILE, log_id, segment_base, segment_name};
 use crate::limits::StorageLimits;
 use crate::position::Position;
-use crate::scan::{Item, Stop};
+use crate::scan::{FrameSummary, Item, Stop};
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::storage::Shared;
 use millrace_model::EpochStart;
-use millrace_model::{LogId, Offset, Timestamp};
+use millrace_model::{Frame, FrameHeader, LogId, Offset, Timestamp};
 use std::path::Path;
 
 /// One finding of an inspection. Findings are reported in file order.
@@ -106,6 +106,29 @@ pub fn id_of_directory(dir: &Path) -> Option<LogId> {
 #[must_use]
 pub fn base_of_segment(file: &str) -> Option<Offset> {
     segment_base(file)
+}
+
+/// Calls `visit` for each frame in the journals of the data directory `root`. After a crash, these
+/// can include the only frames of a log that has no folder.
+///
+/// # Errors
+/// [`DiskError`] if a journal cannot be read.
+pub async fn inspect_journals<D: Disk>(
+    disk: &D,
+    root: &Path,
+    mut visit: impl FnMut(LogId, FrameSummary),
+) -> Result<(), DiskError> {
+    let shared = Shared::new(disk.clone(), root.to_owned(), StorageLimits::default());
+    let visit_run = |log: LogId, mut frames: &[u8]| {
+        while let Ok(header) = FrameHeader::parse(frames, log.checksum_seed())
+            && let Some((frame, rest)) = frames.split_at_checked(header.len())
+            && let Ok(frame) = Frame::check_stored(frame, log.checksum_seed())
+        {
+            visit(log, FrameSummary::from_frame(&frame));
+            frames = rest;
+        }
+    };
+    crate::journal::visit_runs(&shared, visit_run).await
 }
 
 /// Inspects the log `id` in `dir`, calling `visit` with the file name for each finding.

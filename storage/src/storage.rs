@@ -351,9 +351,8 @@ impl<D: Disk> Storage<D> {
             None => None,
         };
         let dir = log_dir(&self.shared.root, id);
-        let removed = self.shared.disk.remove_dir_all(&dir).await;
-        self.shared.postponed.record_removal(&dir);
-        removed?;
+        self.shared.postponed.remove(&dir);
+        self.shared.disk.remove_dir_all(&dir).await?;
         let logs = self.shared.root.join(LOGS_DIR);
         match self.shared.disk.sync_dir(&logs).await {
             Err(error) if !error.is_not_found() => return Err(error),

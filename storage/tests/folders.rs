@@ -1,25 +1,19 @@
 //! Tests new logs whose folder is postponed. Each operation is compared with that of a log that has
 //! its folder.
 
-use crate::journal::{OTHER, journal, open_journal, open_journaled_log, recovered};
+use crate::journal::{after_crash, journal, open_journaled_log, recovered};
 use crate::support::{ID, Machine, expected, now, small};
 
-use millrace_model::{LeaderEpoch, LogId, Offset, TierState};
+use millrace_model::{LogId, Offset, TierState};
+use millrace_storage::disk::Disk as _;
 use millrace_storage::disk::memory::MemoryDisk;
-use millrace_storage::{Log, LogMove, Storage};
+use millrace_storage::read_only::inspect_journals;
+use millrace_storage::{FrameSummary, Log, LogMove, Storage};
 use std::fmt::Debug;
 use std::ops::ControlFlow;
+use std::path::Path;
 
 const OPERATIONS: usize = 19;
-
-fn open_other(machine: &Machine) {
-    let (storage, settings) = (machine.storage.clone(), machine.settings.clone());
-    let opening = async move {
-        let opening = storage.open_log(OTHER, settings, LeaderEpoch(1), now());
-        opening.await.map(drop)
-    };
-    machine.run(opening).unwrap();
-}
 
 fn folders(machine: &Machine) -> Vec<LogId> {
     let storage = machine.storage.clone();
@@ -30,8 +24,9 @@ fn folders(machine: &Machine) -> Vec<LogId> {
 /// Returns a new log with `batches` in the journal.
 fn new_log(is_postponed: bool, batches: u64) -> (Machine, Log<MemoryDisk>) {
     let machine = Machine::new(1, small());
-    if is_postponed {
-        open_other(&machine);
+    if !is_postponed {
+        // Without a journal, opening creates the folder.
+        machine.open();
     }
     let log = open_journaled_log(&machine);
     (0..batches).for_each(|_| journal(&machine, &log));
@@ -131,6 +126,14 @@ fn journaled_records_survive_a_crash_at_any_point_of_the_first_flush() {
 }
 
 #[test]
+fn a_log_without_a_folder_is_reopened_with_its_records() {
+    let (machine, log) = new_log(true, 3);
+    drop(log);
+    let (log, _) = machine.open();
+    assert_eq!(machine.records(&log, Offset(0)), expected(0..30));
+}
+
+#[test]
 fn a_removed_log_does_not_create_its_folder() {
     let (machine, log) = new_log(true, 3);
     let storage = machine.storage.clone();
@@ -139,17 +142,28 @@ fn a_removed_log_does_not_create_its_folder() {
         assert!(log.flush().await.is_err());
         assert!(storage.keep_after(ID, 7).await.is_err());
     });
-    assert_eq!(folders(&machine), [OTHER]);
+    assert_eq!(folders(&machine), []);
 }
 
 #[test]
-fn the_first_log_after_a_removal_gets_its_folder_at_once() {
-    let machine = Machine::new(1, small());
-    open_journal(&machine);
-    open_other(&machine);
-    let storage = machine.storage.clone();
-    let removal = async move { storage.remove_log(OTHER).await };
-    machine.run(removal).unwrap();
-    machine.open();
-    assert_eq!(folders(&machine), [ID]);
+fn the_directory_of_logs_is_never_empty_beside_a_postponed_folder() {
+    let machine = after_crash(&new_log(true, 0).0, 2);
+    let disk = machine.disk.clone();
+    let entries = machine.run(async move { disk.list(Path::new("/data/logs")).await });
+    assert_eq!(entries.unwrap().len(), 1);
+    assert_eq!(folders(&machine), []);
+}
+
+#[test]
+fn an_inspection_finds_the_frames_of_a_log_without_a_folder() {
+    let machine = after_crash(&new_log(true, 3).0, 2);
+    let disk = machine.disk.clone();
+    let frames = machine.run(async move {
+        let mut frames = Vec::new();
+        let visit = |log, frame: FrameSummary| frames.push((log, frame.base.0));
+        let inspection = inspect_journals(&disk, Path::new("/data"), visit);
+        inspection.await.unwrap();
+        frames
+    });
+    assert_eq!(frames, [(ID, 0), (ID, 10), (ID, 20)]);
 }

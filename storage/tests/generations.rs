@@ -117,13 +117,14 @@ fn a_log_joins_without_io_once_the_layout_allows_it() {
 
 #[test]
 fn the_journal_recreates_a_log_with_or_without_its_folder() {
-    for (loses_folder, is_drained) in [(false, false), (false, true), (true, false), (true, true)] {
+    for (has_folder, is_drained) in [(false, false), (false, true), (true, false), (true, true)] {
         let machine = after_crash(&with_journaled_records(2).0, 3);
-        if loses_folder {
-            lose_folder(&machine);
+        if has_folder {
+            let disk = machine.disk.clone();
+            machine.run(async move { disk.create_dir_all(&folder()).await.unwrap() });
         }
         if is_drained {
-            assert_eq!(drain(&machine).recreated.len(), usize::from(loses_folder));
+            assert_eq!(drain(&machine).recreated.len(), usize::from(!has_folder));
         }
         let (machine, log) = recovered(&machine, 4);
         assert_eq!(machine.records(&log, Offset(0)), expected(0..30));

@@ -104,6 +104,10 @@ pub(super) async fn open<D: Disk>(
     file.sync().await?;
     let dir = storage.root.join(JOURNALS_DIR);
     storage.disk.sync_dir(&dir).await?;
+    read(file, path).await.map(Some)
+}
+
+async fn read<D: Disk>(file: D::File, path: PathBuf) -> Result<OpenedJournal<D>, DiskError> {
     let blocks = FileBlocks(&file);
     let label = Label::decode(&blocks.read(0..LABEL_BLOCKS).await?).map_err(|error| DiskError {
         operation: "read the label of the journal",
@@ -111,11 +115,31 @@ pub(super) async fn open<D: Disk>(
         source: io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
     })?;
     let recovered = reader::read(&blocks, label.shape, label.seed()).await?;
-    Ok(Some(OpenedJournal {
+    Ok(OpenedJournal {
         file,
         label,
         recovered,
-    }))
+    })
+}
+
+/// Passes the frames of each run in all journals to `visit`, and changes nothing.
+pub(crate) async fn visit_runs<D: Disk>(
+    storage: &Shared<D>,
+    mut visit: impl FnMut(LogId, &[u8]),
+) -> Result<(), DiskError> {
+    for name in list(storage).await? {
+        let path = path(storage, name);
+        let journal = read::<D>(storage.disk.open(&path, OpenMode::Read).await?, path).await?;
+        for write in &journal.recovered.writes {
+            let bytes = FileBlocks(&journal.file).read(write.blocks.clone()).await?;
+            for located in &write.runs {
+                let at = (located.frames.start - position(write.blocks.start)) as usize;
+                let frames = bytes.get(at..at + located.len());
+                visit(located.run.log, frames.unwrap_or_default());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the log of some run in the journal `name`, without reading the whole file.

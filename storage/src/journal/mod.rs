@@ -39,6 +39,7 @@ mod tests;
 use crate::disk::BLOCK_LEN;
 pub(crate) use codec::JournalRun;
 use codec::{HEADER_LEN, JournalWrite, LABEL_BLOCKS, Label, Shape};
+pub(crate) use file::visit_runs;
 pub use file::{JournalGrowth, JournalPlan};
 pub(crate) use handle::Journal;
 pub use handle::{JournalReport, SharedJournal};

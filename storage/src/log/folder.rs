@@ -3,40 +3,37 @@
 //! A file system creates the folders of one directory one after the other, so a thousand new logs
 //! would wait for hundreds of milliseconds. A log whose first batches go to the journal needs none.
 //!
-//! **Invariant:** a folder is postponed only beside an existing one. A broker that starts without
-//! any folder reports that it has lost its logs.
+//! **Invariant:** a folder is postponed only beside the [marker](POSTPONED_MARKER), because a broker
+//! that starts with an empty directory of logs reports that it has lost them.
 
 use crate::Storage;
 use crate::disk::{DirEntry, Disk, DiskError};
-use crate::layout::log_dir;
+use crate::layout::{LOGS_DIR, log_dir};
 use crate::storage::Shared;
 use millrace_model::LogId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+/// The name of an empty folder among those of the logs.
+const POSTPONED_MARKER: &str = "postponed";
+
 /// The folders that open logs have not needed yet.
 #[derive(Default)]
 pub(crate) struct PostponedFolders {
     paths: RefCell<BTreeSet<PathBuf>>,
     expects_journal: Cell<bool>,
-    /// Whether a log has been opened with a folder since the last removal.
-    has_any_folder: Cell<bool>,
+    has_marker: Cell<bool>,
 }
 
 impl PostponedFolders {
-    pub(crate) fn contains(&self, dir: &Path) -> bool {
+    fn contains(&self, dir: &Path) -> bool {
         self.paths.borrow().contains(dir)
     }
 
-    pub(crate) fn record_created(&self, dir: &Path) {
+    /// Records that the folder exists, or that its log was removed.
+    pub(crate) fn remove(&self, dir: &Path) {
         self.paths.borrow_mut().remove(dir);
-        self.has_any_folder.set(true);
-    }
-
-    pub(crate) fn record_removal(&self, dir: &Path) {
-        self.paths.borrow_mut().remove(dir);
-        self.has_any_folder.set(false);
     }
 }
 
@@ -51,16 +48,18 @@ impl<D: Disk> Shared<D> {
     /// Postpones the folder of a log that is being opened, if the log is new.
     pub(super) async fn postpone_folder(&self, id: LogId) -> Result<bool, DiskError> {
         let postponed = &self.postponed;
-        let may_postpone = || {
-            let has_journal = self.journal().is_some() || postponed.expects_journal.get();
-            has_journal && postponed.has_any_folder.get() && !self.may_have_runs(id)
-        };
-        let is_postponed =
-            may_postpone() && self.list_folder(id).await?.is_none() && may_postpone();
-        if is_postponed {
-            postponed.paths.borrow_mut().insert(log_dir(&self.root, id));
+        let has_journal = self.journal().is_some() || postponed.expects_journal.get();
+        let was_used = self.may_have_runs(id) || self.journal().is_some_and(|it| it.knows(id));
+        if !has_journal || was_used || self.list_folder(id).await?.is_some() {
+            return Ok(false);
         }
-        Ok(is_postponed)
+        if !postponed.has_marker.get() {
+            let marker = self.root.join(LOGS_DIR).join(POSTPONED_MARKER);
+            self.disk.create_dir_all(&marker).await?;
+            postponed.has_marker.set(true);
+        }
+        postponed.paths.borrow_mut().insert(log_dir(&self.root, id));
+        Ok(true)
     }
 
     /// Durably creates a folder that was postponed. Precedes every file that can be a log's first.
@@ -68,7 +67,7 @@ impl<D: Disk> Shared<D> {
     pub(crate) async fn require_folder(&self, dir: &Path) -> Result<(), DiskError> {
         if self.postponed.contains(dir) {
             Box::pin(self.disk.create_dir_all(dir)).await?;
-            self.postponed.record_created(dir);
+            self.postponed.remove(dir);
         }
         Ok(())
     }

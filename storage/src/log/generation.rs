@@ -67,10 +67,18 @@ impl<D: Disk> Shared<D> {
         if !is_affected || self.list_folder(id).await?.is_some() {
             return Ok(());
         }
-        if journal.is_none() {
-            return self.create_folder(id, self.successor_generation(id)).await;
+        match journal.map(|it| it.first_initial_offset(id)) {
+            None => {
+                self.create_folder(id, self.successor_generation(id))
+                    .await?
+            }
+            Some(Some(Offset::ZERO)) => {
+                tracing::info!(log = %id, "the log has no folder, as is usual if it was new at a crash, and is created from the journal");
+            }
+            Some(_) => {
+                tracing::warn!(log = %id, "the log's folder is missing; it is recreated from the journal, and any later records that were only in the folder are lost");
+            }
         }
-        tracing::warn!(log = %id, "the log's folder is missing; it is recreated from the journal, which is expected if the log was new at a crash; otherwise any later records that were only in the folder are lost");
         Ok(())
     }
 

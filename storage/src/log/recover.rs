@@ -95,7 +95,7 @@ pub(crate) async fn recover<D: Disk>(
     repair_plan: Option<RepairPlan>,
 ) -> Result<(RecoveredLog<D>, RecoveryReport), OpenError> {
     storage.disk.create_dir_all(dir).await?;
-    storage.postponed.record_created(dir);
+    storage.postponed.remove(dir);
     let mut recovery = Recovery {
         storage,
         dir,

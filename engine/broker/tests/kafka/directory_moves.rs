@@ -159,7 +159,13 @@ impl Broker {
     }
 
     fn logs_in(&self, directory: usize) -> usize {
-        fs::read_dir(self.paths[directory].join("logs")).map_or(0, Iterator::count)
+        self.folders_in(directory).len()
+    }
+
+    fn folders_in(&self, directory: usize) -> Vec<fs::DirEntry> {
+        let entries = fs::read_dir(self.paths[directory].join("logs"));
+        let entries = entries.into_iter().flatten().flatten();
+        entries.filter(|it| it.file_name() != "postponed").collect()
     }
 
     fn assert_records(&mut self, end: u64) {
@@ -221,12 +227,7 @@ fn a_throttled_move_shows_twice_and_follows_the_last_request() {
 fn a_restart_or_a_deletion_removes_the_future_copy() {
     let mut broker = Broker::start(&[]);
     broker.begin_stalled_move(1);
-    let partial = fs::read_dir(broker.paths[1].join("logs"))
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap()
-        .path();
+    let partial = broker.folders_in(1)[0].path();
     broker.rig.shut_down();
     // A crash leaves the copy under one of these names.
     fs::create_dir_all(&partial).unwrap();

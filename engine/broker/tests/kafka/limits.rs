@@ -61,7 +61,8 @@ async fn more_topics_than_fit_a_native_message_are_created_listed_and_deleted() 
     // The one log was not opened after the restart.
     let logs = rig.data_dir().join("logs");
     for _ in 0..3_000 {
-        if logs.read_dir().unwrap().next().is_none() {
+        let mut entries = logs.read_dir().unwrap();
+        if entries.all(|it| it.unwrap().file_name() == "postponed") {
             return;
         }
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;

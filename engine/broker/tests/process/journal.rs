@@ -4,9 +4,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use millrace_kafka::{ApiKey, ListGroupsRequest, Response};
 use millrace_testkit::client::{Kafka, PRODUCE, batch, end_of, produce_request, produced, records};
+use millrace_testkit::group_client;
+use millrace_testkit::poll::eventually;
 use millrace_testkit::process::{BrokerProcess, Launcher};
 
 const PARTITIONS: i32 = 40;
@@ -122,8 +125,9 @@ fn journaled_records_survive_a_kill_with_any_core_count() {
 }
 
 /// Starts a broker with two small journals, which `journal = auto` creates for its 200 partitions.
-fn start_wide(directory: &Path, cores: u32) -> BrokerProcess {
+fn start_wide(directory: &Path, cores: u32, arguments: &[&str]) -> BrokerProcess {
     launcher(directory, cores)
+        .args(arguments)
         .args(["--shard-pinned", "false", "--shard-memory-bytes", "16MiB"])
         .args(["--num-partitions", "200"])
         .start()
@@ -132,21 +136,24 @@ fn start_wide(directory: &Path, cores: u32) -> BrokerProcess {
 #[test]
 fn records_and_groups_of_logs_without_a_folder_survive_a_kill() {
     const GROUPS: usize = 100;
-    for cores_after_kill in [2, 3] {
+    for (cores_after_kill, adds_disk) in [(2, false), (3, false), (2, true), (3, true)] {
         let directory = tempfile::tempdir().unwrap();
-        let mut broker = start_wide(directory.path(), 2);
+        let mut broker = start_wide(directory.path(), 2, &[]);
         let mut kafka = Kafka::connect(broker.kafka());
         kafka.topic("t");
         broker.wait_for_log("go through a journal");
         let mut acknowledged = AcknowledgedValues::default();
         let value = acknowledged.send(&mut kafka);
         acknowledged.receive(&mut kafka, &value);
+        let mut committer = group_client::Kafka::connect(broker.kafka());
         for group in 0..GROUPS {
-            kafka.commit(&format!("group {group}"), "t", &[(0, 1)]);
+            committer.commit(&format!("group {group}"), "t", &[(0, 1)]);
         }
         broker.kill();
 
-        let broker = start_wide(directory.path(), cores_after_kill);
+        let both = format!("--data-dirs={0}/data,{0}/added", directory.path().display());
+        let arguments = Vec::from_iter(adds_disk.then_some(both.as_str()));
+        let broker = start_wide(directory.path(), cores_after_kill, &arguments);
         let mut kafka = Kafka::connect(broker.kafka());
         let Response::ListGroups(listed) = kafka.call(5, ListGroupsRequest::default()) else {
             panic!("unexpected response");
@@ -154,6 +161,40 @@ fn records_and_groups_of_logs_without_a_folder_survive_a_kill() {
         assert_eq!((listed.error_code, listed.groups.len()), (0, GROUPS));
         acknowledged.check(&mut kafka);
     }
+}
+
+#[test]
+fn older_metadata_does_not_discard_logs_without_a_folder() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name| directory.path().join(name);
+    let start = || start_wide(directory.path(), 2, &[]);
+    assert!(start().terminate().success());
+    let copied = Command::new("cp")
+        .arg("-r")
+        .args([path("data/metadata"), path("older")])
+        .status();
+    assert!(copied.unwrap().success());
+    let mut broker = start();
+    let mut kafka = Kafka::connect(broker.kafka());
+    kafka.topic("t");
+    broker.wait_for_log("go through a journal");
+    let mut acknowledged = AcknowledgedValues::default();
+    let value = acknowledged.send(&mut kafka);
+    acknowledged.receive(&mut kafka, &value);
+    broker.kill();
+
+    fs::rename(path("data/metadata"), path("later")).unwrap();
+    fs::rename(path("older"), path("data/metadata")).unwrap();
+    let mut broker = start();
+    eventually("all logs are reported", || {
+        broker.log().matches("no deletion is recorded").count() == PARTITIONS as usize
+    });
+    assert!(broker.terminate().success());
+
+    fs::remove_dir_all(path("data/metadata")).unwrap();
+    fs::rename(path("later"), path("data/metadata")).unwrap();
+    let broker = start();
+    acknowledged.check(&mut Kafka::connect(broker.kafka()));
 }
 
 #[test]

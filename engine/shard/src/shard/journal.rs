@@ -108,7 +108,7 @@ pub async fn drain_others(
     set: &DirectorySet,
 ) -> Result<(), JournalError> {
     let (storage, group) = (&directory.storage, &directory.journal);
-    let is_placed_here = |log| set.directory_of(log) == Some(directory.state.index());
+    let is_placed_here = |log| set.claim(log, directory.state.index());
     let journals = storage.journals().await.map_err(JournalError::from_error)?;
     let mut undrained = BTreeMap::new();
     for journal in journals {
@@ -233,7 +233,7 @@ pub async fn open(
     let existing = existing.map_err(JournalError::from_error)?;
     for log in storage.journal_logs() {
         // A log that has moved took its entries with it.
-        if set.directory_of(log) != Some(directory.state.index()) {
+        if !set.claim(log, directory.state.index()) {
             storage
                 .remove_log(log)
                 .await
@@ -417,10 +417,11 @@ impl ShardJournals<'_> {
     /// Destages a log's journal entries. Returns `false` if this should be retried.
     async fn destage_log(self, directory: &Directory, log: LogId) -> bool {
         if !self.shard.metadata.has_replica(log) {
-            if !self.shard.deleted_logs().is_explained(directory, log).await
-                && directory.storage().may_have_log(log).await
-            {
-                return self.destage_unexplained(directory, log).await;
+            if !self.shard.deleted_logs().is_explained(directory, log).await {
+                let is_done = self.destage_unexplained(directory, log).await;
+                // Reports the log, which may have had no folder until now.
+                self.shard.deleted_logs().remove_unopened(&[log]);
+                return is_done;
             }
             if !self.shard.partitions.is_in_use(log) && !self.shard.metadata.has_replica(log) {
                 // Remove any remaining files. This also drops the log's journal entries.

@@ -273,6 +273,7 @@ pub(in crate::log) async fn write_lost_file<D: Disk>(
     lost: &[LostRange],
 ) -> Result<(), DiskError> {
     let (disk, new) = (&storage.disk, dir.join(NEW_LOST_FILE));
+    storage.require_folder(dir).await?;
     match disk.remove_file(&new).await {
         Err(error) if !error.is_not_found() => return Err(error),
         _ => {}

@@ -99,7 +99,7 @@ impl<D: Disk> LogCopy<D> {
     /// Durably copies the files that are neither segments nor disposable.
     pub(super) async fn copy_other_files(&self) -> Result<(), DiskError> {
         let (disk, dir) = (&self.log.storage().disk, self.log.dir());
-        for entry in self.log.storage().files_in(dir).await? {
+        for entry in disk.list(dir).await? {
             let name = entry.name;
             let is_disposable = name.ends_with(SPARE_SUFFIX) || name.ends_with(CLEAN_SUFFIX);
             if entry.is_dir || is_disposable || segment_base(&name).is_some() {

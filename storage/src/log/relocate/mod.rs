@@ -61,6 +61,8 @@ impl<D: Disk> LogMove<D> {
             log.storage().root != target.root,
             "a log moves to another directory"
         );
+        // A leftover copy must not be the only folder that a start finds.
+        log.storage().require_folder(log.dir()).await?;
         let copy = LogCopy::new(log.clone(), Rc::clone(target));
         self.target.discard_copy(log.id()).await?;
         target.disk.create_dir_all(&copy.dir).await?;

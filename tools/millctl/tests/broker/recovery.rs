@@ -3,6 +3,8 @@
 use std::fs;
 use std::process::Command;
 
+use millrace_testkit::poll::eventually;
+
 use crate::support::TestBroker;
 
 fn run(broker: &TestBroker, command: &str, input: &str) -> String {
@@ -61,6 +63,34 @@ fn missing_metadata_is_moved_back_or_recovered_from_the_logs() {
     broker.restart();
     run(&broker, "produce orders", "d\n");
     assert_eq!(run(&broker, "consume orders", ""), "a\nb\nc\nd\n");
+}
+
+#[test]
+fn logs_that_are_only_in_the_journal_are_recovered() {
+    let mut broker = TestBroker::start_with(&["--journal", "on"]);
+    fill(&broker);
+    let journals = broker.data_dir().join("journal");
+    let is_complete = |it: fs::DirEntry| it.path().extension().is_none();
+    eventually("the journal is created", || {
+        fs::read_dir(&journals).is_ok_and(|it| it.flatten().any(is_complete))
+    });
+    run(&broker, "topic create wide --partitions 50", "");
+    let described = run(&broker, "topic describe wide --json", "");
+    let described: serde_json::Value = serde_json::from_str(&described).unwrap();
+    for partition in 0..50 {
+        run(
+            &broker,
+            &format!("produce wide --partition {partition}"),
+            "a\n",
+        );
+    }
+    broker.kill();
+    fs::remove_dir_all(broker.data_dir().join("metadata")).unwrap();
+    let id = described["id"].as_str().unwrap();
+    let command = format!("cluster recover --data-dir DIR --topic {id}=wide --yes");
+    run(&broker, &command, "");
+    broker.restart();
+    assert_eq!(run(&broker, "consume wide", ""), "a\n".repeat(50));
 }
 
 #[test]

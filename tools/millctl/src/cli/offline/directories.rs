@@ -1,5 +1,6 @@
 //! Finds the logs in a directory and locks it against a running broker.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
@@ -8,6 +9,7 @@ use millrace_storage::read_only::id_of_directory;
 
 use super::super::exit::{Exit, Failure};
 use super::super::output::note;
+use super::inspect_journals;
 use super::names::Names;
 
 /// The log folders in a data directory: topic logs, and the registry's own logs.
@@ -65,6 +67,7 @@ impl Logs {
         let metadata = metadata_directory(root).unwrap_or_else(|| root.to_owned());
         if root == dir {
             note_other_directories(root, &metadata);
+            note_logs_without_folder(root, &logs);
         }
         let names = Names::read(&metadata);
         for log in &mut logs {
@@ -92,6 +95,23 @@ pub(in crate::cli) fn metadata_directory(dir: &Path) -> Option<PathBuf> {
     fs::read_to_string(dir.join("metadata-path"))
         .ok()
         .map(PathBuf::from)
+}
+
+/// An unreadable journal is left to the broker, which reports it at its start.
+fn note_logs_without_folder(dir: &Path, logs: &[LogDirectory]) {
+    let mut journaled = BTreeSet::new();
+    let _ = inspect_journals(dir, |log, _| {
+        journaled.insert(log);
+    });
+    for log in logs {
+        journaled.remove(&log.id);
+    }
+    if !journaled.is_empty() {
+        note(&format!(
+            "this command does not read the logs that are only in the journal ({}); start the broker and stop it cleanly to give them files",
+            journaled.len()
+        ));
+    }
 }
 
 /// The other directories are not read, because `dir` may be a copy and they the originals.

@@ -10,9 +10,11 @@ mod repair;
 mod set_aside;
 mod verify;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use millrace_model::LogId;
+use millrace_storage::FrameSummary;
 use millrace_storage::disk::DiskError;
 use millrace_storage::read_only::{self, Finding, Summary};
 
@@ -96,6 +98,12 @@ fn inspect(log: &LogDirectory, visit: impl FnMut(&str, Finding)) -> Result<Summa
         visit,
     ))?
     .map_err(|error| disk_failure(&error))
+}
+
+/// Calls `visit` for each frame in the journals of a data directory.
+fn inspect_journals(dir: &Path, visit: impl FnMut(LogId, FrameSummary)) -> Result<(), Failure> {
+    block_on(read_only::inspect_journals(&Files::read_only(), dir, visit))?
+        .map_err(|error| disk_failure(&error))
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Failure> {

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use millrace_controller::{DiskMetadataLog, MetadataLog as _, QUORUM_DIR, random_incarnation};
-use millrace_model::{BrokerId, ClusterId, LeaderEpoch, TopicId};
+use millrace_model::{BrokerId, ClusterId, LeaderEpoch, LogId, TopicId};
 use millrace_replication::Override;
 use millrace_replication::cluster::{
     Cluster, Command, FEATURE_LEVELS, FOUNDING_LEVEL, FoundingId, NewTopic, Registration,
@@ -17,7 +17,7 @@ use millrace_replication::quorum::{
     HardState, LogTail, Membership, Snapshot, SnapshotMeta, SnapshotWrite, Term, Write, WriteId,
 };
 use millrace_storage::read_only::Finding;
-use millrace_storage::{Item, LOGS_DIR};
+use millrace_storage::{FrameSummary, Item, LOGS_DIR};
 use serde::Serialize;
 
 use super::super::exit::{Exit, Failure};
@@ -28,7 +28,7 @@ use super::directories::{
 use super::files::Files;
 use super::names::{METADATA_DIR, read_metadata};
 use super::repair::now;
-use super::{block_on, inspect};
+use super::{block_on, inspect, inspect_journals};
 
 /// The first layout version in which logs may depend on an object store.
 const TIERED_LAYOUT: u32 = 6;
@@ -70,6 +70,8 @@ struct Report {
 /// What the logs of one topic contain.
 #[derive(Default)]
 struct TopicSummary {
+    /// The logs that have a folder, until their files have been read.
+    logs: Vec<LogDirectory>,
     partitions: usize,
     /// The highest leader epoch.
     epoch: LeaderEpoch,
@@ -141,10 +143,10 @@ fn recover(
         }
     }
     for (id, name) in names {
-        let logs = unknown
+        let found = unknown
             .remove(&id)
             .ok_or(format!("there are no logs of an unknown topic {id}"))?;
-        let summary = summarize(&logs)?;
+        let summary = summarize(found)?;
         if summary.has_missing_prefix && identity.layout >= TIERED_LAYOUT {
             report.skipped.push(id.to_string());
             continue;
@@ -177,20 +179,30 @@ pub(super) fn identity(dir: &Path) -> Option<Identity> {
 fn unknown_logs(
     dir: &Path,
     cluster: &Cluster,
-) -> Result<BTreeMap<TopicId, Vec<LogDirectory>>, Box<dyn Error>> {
+) -> Result<BTreeMap<TopicId, TopicSummary>, Box<dyn Error>> {
     let others = other_directories(&dir.canonicalize()?, dir)
         .into_iter()
         .map(PathBuf::from);
-    let mut unknown = BTreeMap::<_, Vec<_>>::new();
+    let mut unknown = BTreeMap::<_, TopicSummary>::new();
+    let is_unknown =
+        |log: LogId| log.companion_kind().is_none() && cluster.topic(log.topic).is_none();
     for dir in others
         .chain([dir.to_owned()])
         .filter(|it| it.join(LOGS_DIR).is_dir())
     {
         for log in logs_of_data_directory(&dir).map_err(|it| it.message)? {
-            if log.id.companion_kind().is_none() && cluster.topic(log.id.topic).is_none() {
-                unknown.entry(log.id.topic).or_default().push(log);
+            if is_unknown(log.id) {
+                unknown.entry(log.id.topic).or_default().logs.push(log);
             }
         }
+        let journaled = inspect_journals(&dir, |log, frame| {
+            if is_unknown(log) {
+                let summary = unknown.entry(log.topic).or_default();
+                summary.partitions = summary.partitions.max(log.partition.0 as usize + 1);
+                summary.add_frame(&frame);
+            }
+        });
+        journaled.map_err(|it| it.message)?;
     }
     Ok(unknown)
 }
@@ -230,9 +242,16 @@ fn activate(cluster: &mut Cluster, identity: &Identity) -> Result<(), Box<dyn Er
     Ok(())
 }
 
-fn summarize(logs: &[LogDirectory]) -> Result<TopicSummary, Box<dyn Error>> {
-    let mut summary = TopicSummary::default();
-    for log in logs {
+impl TopicSummary {
+    fn add_frame(&mut self, frame: &FrameSummary) {
+        self.epoch = self.epoch.max(frame.epoch);
+        self.producer = self.producer.max(frame.producer.map_or(0, |it| it.id.0));
+    }
+}
+
+/// Adds what the files of the topic's logs contain.
+fn summarize(mut summary: TopicSummary) -> Result<TopicSummary, Box<dyn Error>> {
+    for log in &std::mem::take(&mut summary.logs) {
         summary.partitions = summary.partitions.max(log.id.partition.0 as usize + 1);
         let (mut start, mut first) = (None, None);
         let scanned = inspect(log, |_, finding| match finding {
@@ -241,10 +260,7 @@ fn summarize(logs: &[LogDirectory]) -> Result<TopicSummary, Box<dyn Error>> {
             Finding::Item {
                 item: Item::Frame(frame),
                 ..
-            } => {
-                summary.epoch = summary.epoch.max(frame.epoch);
-                summary.producer = summary.producer.max(frame.producer.map_or(0, |it| it.id.0));
-            }
+            } => summary.add_frame(&frame),
             _ => {}
         });
         scanned.map_err(|it| it.message)?;

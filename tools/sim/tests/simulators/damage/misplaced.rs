@@ -126,13 +126,7 @@ fn a_log_whose_folder_was_swapped_with_an_empty_one_gives_up_no_record() {
         }
         let (before, disk) = (cluster.snapshots(), cluster.script.disk(1));
         let own = Path::new(ALL_LOGS).join(log.to_string());
-        let folders = block_on(disk.list(Path::new(ALL_LOGS)))
-            .unwrap()
-            .into_iter();
-        let other = folders
-            .map(|it| Path::new(ALL_LOGS).join(it.name))
-            .find(|it| *it != own);
-        let empty = other.unwrap().to_string_lossy().replace("-0", "-2");
+        let empty = own.to_string_lossy().replace("-0", "-2");
         block_on(async {
             disk.remove_dir_all(Path::new(&empty)).await.unwrap();
             disk.rename(&own, Path::new(&empty)).await.unwrap();

@@ -64,7 +64,7 @@ fn a_backlog_of_few_large_records_is_scheduled_unless_the_minimum_isr_needs_it()
             let mut full = window.acquire(window.limit()).await.unwrap();
             world.reconnect(2);
             // Lets one run after the other through, until one is long.
-            while follower.end().0 < 6 {
+            while follower.end() < 6 {
                 until("catch-up waits", || window.waiters() == 1).await;
                 drop(full);
                 full = window.acquire(window.limit()).await.unwrap();
