@@ -1,7 +1,7 @@
 //! Tests new logs whose folder is postponed. Each operation is compared with that of a log that has
 //! its folder.
 
-use crate::journal::{after_crash, journal, open_journaled_log, recovered};
+use crate::journal::{after_crash, journal, open_journal, open_journaled_log, recovered};
 use crate::support::{ID, Machine, expected, now, small};
 
 use millrace_model::{LogId, Offset, TierState};
@@ -134,6 +134,16 @@ fn a_log_without_a_folder_is_reopened_with_its_records() {
 }
 
 #[test]
+fn a_log_without_a_folder_is_read_after_a_restart_on_a_full_disk() {
+    let machine = after_crash(&new_log(true, 3).0, 2);
+    machine.disk.set_capacity(Some(machine.disk.allocated()));
+    open_journal(&machine);
+    let (log, _) = machine.open();
+    assert_eq!(machine.records(&log, Offset(0)), expected(0..30));
+    assert_eq!(folders(&machine), []);
+}
+
+#[test]
 fn a_removed_log_does_not_create_its_folder() {
     let (machine, log) = new_log(true, 3);
     let storage = machine.storage.clone();
@@ -151,6 +161,8 @@ fn the_directory_of_logs_is_never_empty_beside_a_postponed_folder() {
     let disk = machine.disk.clone();
     let entries = machine.run(async move { disk.list(Path::new("/data/logs")).await });
     assert_eq!(entries.unwrap().len(), 1);
+    let storage = machine.storage.clone();
+    assert!(machine.run(async move { storage.has_logs().await }));
     assert_eq!(folders(&machine), []);
 }
 

@@ -7,6 +7,7 @@ use crate::planted::{Planted, is_planted};
 use crate::storage::Shared;
 use crate::watch::try_join_all;
 use millrace_model::{LogId, Timestamp};
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -122,14 +123,33 @@ async fn read<D: Disk>(file: D::File, path: PathBuf) -> Result<OpenedJournal<D>,
     })
 }
 
+/// Returns the logs that have runs of this broker in any journal.
+pub(super) async fn logs<D: Disk>(storage: &Shared<D>) -> Result<BTreeSet<LogId>, DiskError> {
+    let mut logs = BTreeSet::new();
+    for name in list(storage).await? {
+        let writes = open_read_only(storage, name).await?.recovered.writes;
+        let runs = writes.iter().flat_map(|it| &it.runs).map(|it| it.run);
+        let own = runs.filter(|it| it.broker == 0 || it.broker == storage.broker());
+        logs.extend(own.map(|it| it.log));
+    }
+    Ok(logs)
+}
+
+async fn open_read_only<D: Disk>(
+    storage: &Shared<D>,
+    name: u32,
+) -> Result<OpenedJournal<D>, DiskError> {
+    let path = path(storage, name);
+    read(storage.disk.open(&path, OpenMode::Read).await?, path).await
+}
+
 /// Passes the frames of each run in all journals to `visit`, and changes nothing.
 pub(crate) async fn visit_runs<D: Disk>(
     storage: &Shared<D>,
     mut visit: impl FnMut(LogId, &[u8]),
 ) -> Result<(), DiskError> {
     for name in list(storage).await? {
-        let path = path(storage, name);
-        let journal = read::<D>(storage.disk.open(&path, OpenMode::Read).await?, path).await?;
+        let journal = open_read_only(storage, name).await?;
         for write in &journal.recovered.writes {
             let bytes = FileBlocks(&journal.file).read(write.blocks.clone()).await?;
             for located in &write.runs {

@@ -167,6 +167,14 @@ impl<D: Disk> Storage<D> {
         file::list(&self.shared).await
     }
 
+    /// Returns the logs that may have records in any journal, without opening one.
+    ///
+    /// # Errors
+    /// [`DiskError`] if a journal cannot be read.
+    pub async fn logs_in_journals(&self) -> Result<Vec<LogId>, DiskError> {
+        file::logs(&self.shared).await.map(Vec::from_iter)
+    }
+
     /// Returns a log that has used the journal `name`, which shows the shards that the file belongs
     /// to. Corruption can make the result arbitrary.
     pub async fn any_log_in_journal(&self, name: u32) -> Option<LogId> {

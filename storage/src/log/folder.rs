@@ -6,11 +6,12 @@
 //! **Invariant:** a folder is postponed only beside the [marker](POSTPONED_MARKER), because a broker
 //! that starts with an empty directory of logs reports that it has lost them.
 
+use super::generation::INITIAL_GENERATION;
 use crate::Storage;
 use crate::disk::{DirEntry, Disk, DiskError};
-use crate::layout::{LOGS_DIR, log_dir};
+use crate::layout::{LOGS_DIR, log_dir, log_id};
 use crate::storage::Shared;
-use millrace_model::LogId;
+use millrace_model::{LogId, Offset};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -42,16 +43,38 @@ impl<D: Disk> Storage<D> {
     pub fn expect_journal(&self) {
         self.shared.postponed.expects_journal.set(true);
     }
+
+    /// Returns whether any log has a folder or has ever postponed one.
+    pub async fn has_logs(&self) -> bool {
+        let entries = self
+            .shared
+            .disk
+            .list(&self.shared.root.join(LOGS_DIR))
+            .await;
+        let is_log = |name: &str| name == POSTPONED_MARKER || log_id(name).is_some();
+        entries
+            .iter()
+            .flatten()
+            .any(|it| it.is_dir && is_log(&it.name))
+    }
 }
 
 impl<D: Disk> Shared<D> {
-    /// Postpones the folder of a log that is being opened, if the log is new.
-    pub(super) async fn postpone_folder(&self, id: LogId) -> Result<bool, DiskError> {
+    /// Postpones the folder of a log that is being opened, and returns the log's generation. That
+    /// applies to a new log, and to one that is entirely in the journal, which can therefore be
+    /// read after a restart on a full disk.
+    pub(super) async fn postpone_folder(&self, id: LogId) -> Result<Option<u32>, DiskError> {
         let postponed = &self.postponed;
-        let has_journal = self.journal().is_some() || postponed.expects_journal.get();
-        let was_used = self.may_have_runs(id) || self.journal().is_some_and(|it| it.knows(id));
-        if !has_journal || was_used || self.list_folder(id).await?.is_some() {
-            return Ok(false);
+        let generation = match self.journal() {
+            Some(journal) if journal.knows(id) => journal
+                .last_generation(id)
+                .filter(|it| *it == INITIAL_GENERATION)
+                .filter(|_| journal.first_initial_offset(id) == Some(Offset::ZERO)),
+            None if !postponed.expects_journal.get() => None,
+            _ => (!self.may_have_runs(id)).then_some(0),
+        };
+        if generation.is_none() || self.list_folder(id).await?.is_some() {
+            return Ok(None);
         }
         if !postponed.has_marker.get() {
             let marker = self.root.join(LOGS_DIR).join(POSTPONED_MARKER);
@@ -59,7 +82,7 @@ impl<D: Disk> Shared<D> {
             postponed.has_marker.set(true);
         }
         postponed.paths.borrow_mut().insert(log_dir(&self.root, id));
-        Ok(true)
+        Ok(generation)
     }
 
     /// Durably creates a folder that was postponed. Precedes every file that can be a log's first.

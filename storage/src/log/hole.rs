@@ -51,6 +51,7 @@ impl<'a, D: Disk> GapWriter<'a, D> {
         if !has_file {
             let mode = OpenMode::CreateNew(Durability::OnSync);
             let disk = &self.log.storage().disk;
+            self.log.storage().require_folder(self.log.dir()).await?;
             match disk.open(&self.log.path(position.segment), mode).await {
                 Err(error) if error.source.kind() != std::io::ErrorKind::AlreadyExists => {
                     return Err(error);

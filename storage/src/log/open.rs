@@ -35,11 +35,11 @@ impl<D: Disk> Log<D> {
         let seed = id.checksum_seed();
         Box::pin(storage.prepare_folder(id)).await?;
         let (recovered, report) = match Box::pin(storage.postpone_folder(id)).await? {
-            true => (
-                RecoveredLog::empty(storage, seed),
+            Some(generation) => (
+                RecoveredLog::empty(storage, seed, generation),
                 RecoveryReport::default(),
             ),
-            false => recover(storage, (id, &dir), now, settings.tiers(), None).await?,
+            None => recover(storage, (id, &dir), now, settings.tiers(), None).await?,
         };
         let written = recovered.appender.written().offset;
         // The log may have lost its log-start file or its segments, perhaps with its whole folder.

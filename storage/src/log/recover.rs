@@ -154,7 +154,7 @@ pub(crate) async fn recover<D: Disk>(
 
 impl<D: Disk> RecoveredLog<D> {
     /// Returns what recovery finds in an empty directory.
-    pub(super) fn empty(storage: &Shared<D>, seed: u32) -> Self {
+    pub(super) fn empty(storage: &Shared<D>, seed: u32, generation: u32) -> Self {
         let start = LogPosition {
             segment: Offset::ZERO,
             position: Position::ZERO,
@@ -170,7 +170,7 @@ impl<D: Disk> RecoveredLog<D> {
             deleted: None,
             tier: None,
             declared_start: None,
-            generation: 0,
+            generation,
             has_lost_generation: false,
             latch: None,
             lost: Vec::new(),

@@ -284,10 +284,9 @@ fn orphans(logs: &PathBuf, topics: &[Topic]) -> Result<Vec<String>, String> {
             .to_string_lossy()
             .into_owned();
         let id = name.rsplit_once('-').map(|(id, _)| id.to_owned());
-        if topics
-            .iter()
-            .all(|topic| id.as_deref() != Some(&topic.id.to_string()))
-        {
+        let is_live = |topic: &Topic| id.as_deref() == Some(&topic.id.to_string());
+        // The marker of logs without a folder stays.
+        if name != "postponed" && !topics.iter().any(is_live) {
             orphans.push(name);
         }
     }

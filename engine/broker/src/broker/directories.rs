@@ -75,22 +75,17 @@ pub(super) fn assemble(inputs: &ShardInputs, disks: Vec<ShardDisk>) -> Vec<Direc
     all_parts
 }
 
-/// Returns whether any directory has a partition log.
+/// Returns whether any directory has a partition log, with or without a folder.
 pub(super) async fn has_logs(directories: &[DirectoryParts]) -> bool {
     for directory in online(directories) {
-        if directory
-            .storage
-            .directories()
-            .await
-            .is_ok_and(|it| !it.is_empty())
-        {
+        if directory.storage.has_logs().await {
             return true;
         }
     }
     false
 }
 
-/// Drains the journals of other shard counts. Must run before any shard opens a log.
+/// Places the journals' logs, and drains the journals of other shard counts. Must run before any shard opens a log.
 pub(super) async fn drain_journals(
     inputs: &ShardInputs,
     directories: &[DirectoryParts],

@@ -108,7 +108,17 @@ pub async fn drain_others(
     set: &DirectorySet,
 ) -> Result<(), JournalError> {
     let (storage, group) = (&directory.storage, &directory.journal);
-    let is_placed_here = |log| set.claim(log, directory.state.index());
+    if set.has_multiple() {
+        // A table that was built from folders lacks the logs that had none yet. They are added
+        // before any shard can place them elsewhere.
+        let logs = storage.logs_in_journals().await;
+        for log in logs.map_err(JournalError::from_error)? {
+            if set.directory_of(log).is_none() {
+                set.assign(log, directory.state.index());
+            }
+        }
+    }
+    let is_placed_here = |log| set.directory_of(log) == Some(directory.state.index());
     let journals = storage.journals().await.map_err(JournalError::from_error)?;
     let mut undrained = BTreeMap::new();
     for journal in journals {
@@ -132,8 +142,9 @@ pub async fn drain_others(
             dropped = drained.deleted.len(),
             "moved the records of a journal for other shards or another release to their logs"
         );
-        for log in &drained.recreated {
-            millrace_log::warn!(journal, %log, "the log's folder is missing; it is recreated from the journal, and removed again if the log was deleted or reassigned; unless the log was new at a crash, any records that were only in the folder are lost");
+        if let Some(log) = drained.recreated.first() {
+            let logs = drained.recreated.len();
+            millrace_log::warn!(journal, logs, first = %log, "logs without a folder are recreated from the journal, and removed again if they were deleted or reassigned; unless they were new at a crash, any records that were only in their folders are lost");
         }
         report_foreign_runs(journal, drained.foreign_runs);
         if drained.is_damaged {
@@ -233,7 +244,7 @@ pub async fn open(
     let existing = existing.map_err(JournalError::from_error)?;
     for log in storage.journal_logs() {
         // A log that has moved took its entries with it.
-        if !set.claim(log, directory.state.index()) {
+        if set.directory_of(log) != Some(directory.state.index()) {
             storage
                 .remove_log(log)
                 .await

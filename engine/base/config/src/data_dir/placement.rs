@@ -113,16 +113,6 @@ impl DirectorySet {
         self.placement().set(log.parent(), directory);
     }
 
-    /// Returns whether a log whose records were found in a directory's journal is placed there. It
-    /// is placed there now if it has no entry, because a table that was built from folders lacks
-    /// the logs that had none yet.
-    pub fn claim(&self, log: LogId, directory: DirectoryIndex) -> bool {
-        if self.directory_of(log).is_none() {
-            self.assign(log, directory);
-        }
-        self.directory_of(log) == Some(directory)
-    }
-
     /// Remembers until the broker stops where a partition should be placed.
     pub fn prefer(&self, log: LogId, directory: DirectoryIndex) {
         let preferences = &mut self.placement().preferences;
