@@ -84,7 +84,10 @@ fn operate(machine: &Machine, log: &Log<MemoryDisk>, operation: usize) -> String
                 log.set_eviction_suspended(true);
                 text(log.persist_eviction_suspension().await)
             }
-            18 => text(relocate(&storage, disk, &log).await),
+            18 => {
+                relocate(&storage, disk, &log).await;
+                text(log.accepted_end())
+            }
             _ => unreachable!("there are {OPERATIONS} operations"),
         }
     })
