@@ -47,33 +47,40 @@ fn only_a_follower_outside_the_isr_waits_for_the_catch_up_window() {
 
 #[test]
 fn a_backlog_of_few_large_records_is_scheduled_unless_the_minimum_isr_needs_it() {
-    for min_in_sync in [1, 2] {
+    for is_needed in [false, true] {
         run(move || async move {
-            let world = World::new(2, min_in_sync).await;
+            let world = World::new(3, 2).await;
             let (leader, follower) = (world.broker(1), world.broker(2));
             let (window, log) = (&follower.context.catch_up_window, follower.partition.log());
             until("broker 1 leads", || leader.partition.is_leader()).await;
             world.isolate(2);
-            let (outcomes, value) = (Rc::<Outcomes>::default(), "much".repeat(25 << 10));
-            for slot in 0..20 {
+            // The backlog is committed, because a follower rejoins at the high watermark. Its 80
+            // records are fewer than `catch_up_lag`, and each batch is a long run.
+            let (outcomes, value) = (Rc::<Outcomes>::default(), "much".repeat(8 << 10));
+            for slot in 0..8 {
                 let batch = (&outcomes, slot);
                 leader.produce(batch, Acks::Leader, &value).unwrap();
                 until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
             }
-            until("the follower has left", || world.in_sync() == [1]).await;
+            until("the backlog is committed", || {
+                world.in_sync() == [1, 3] && leader.partition.high_watermark().0 == leader.end()
+            })
+            .await;
+            if is_needed {
+                world.isolate(3);
+            }
             let mut full = window.acquire(window.limit()).await.unwrap();
             world.reconnect(2);
-            // Lets one run after the other through, until one is long.
-            while follower.end() < 6 {
+            while follower.end() == 0 {
                 until("catch-up waits", || window.waiters() == 1).await;
                 drop(full);
                 full = window.acquire(window.limit()).await.unwrap();
             }
             assert!(follower.end() < leader.end());
-            assert_eq!(log.is_catching_up(), min_in_sync == 1);
+            assert_eq!(log.is_catching_up(), !is_needed);
 
             drop(full);
-            until("the follower rejoins", || world.in_sync() == [1, 2]).await;
+            until("the follower rejoins", || world.in_sync().contains(&2)).await;
             until("its writes are not scheduled", || !log.is_catching_up()).await;
         });
     }
