@@ -1,7 +1,7 @@
 //! Opens a shard's disks, storages and journals, one for each data directory.
 //!
 //! An I/O error in the metadata directory prevents the start. Elsewhere it takes that directory
-//! offline.
+//! offline, which also prevents the start while the placement table is being rebuilt.
 
 use std::sync::Arc;
 
@@ -89,12 +89,12 @@ pub(super) async fn has_logs(directories: &[DirectoryParts]) -> bool {
 pub(super) async fn drain_journals(
     inputs: &ShardInputs,
     directories: &[DirectoryParts],
-) -> Result<(), JournalError> {
+) -> Result<(), StartError> {
     for directory in online(directories) {
         let drained = journal::drain_others(directory, &inputs.directories).await;
         drained.or_else(|error| take_offline(directory, error))?;
     }
-    Ok(())
+    Ok(inputs.directories.check_complete()?)
 }
 
 /// Opens the shard's journals.

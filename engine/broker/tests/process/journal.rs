@@ -126,11 +126,14 @@ fn journaled_records_survive_a_kill_with_any_core_count() {
 
 /// Starts a broker with two small journals, which `journal = auto` creates for its 200 partitions.
 fn start_wide(directory: &Path, cores: u32, arguments: &[&str]) -> BrokerProcess {
+    wide_launcher(directory, cores, arguments).start()
+}
+
+fn wide_launcher(directory: &Path, cores: u32, arguments: &[&str]) -> Launcher {
     launcher(directory, cores)
         .args(arguments)
         .args(["--shard-pinned", "false", "--shard-memory-bytes", "16MiB"])
         .args(["--num-partitions", "200"])
-        .start()
 }
 
 #[test]
@@ -161,6 +164,38 @@ fn records_and_groups_of_logs_without_a_folder_survive_a_kill() {
         assert_eq!((listed.error_code, listed.groups.len()), (0, GROUPS));
         acknowledged.check(&mut kafka);
     }
+}
+
+#[test]
+fn the_placement_table_is_not_rebuilt_without_a_journal() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name| directory.path().join(name);
+    let both = format!("--data-dirs={0}/data,{0}/other", directory.path().display());
+    let launcher = || wide_launcher(directory.path(), 1, &[&both]);
+    let mut broker = launcher().start();
+    let mut kafka = Kafka::connect(broker.kafka());
+    kafka.topic("t");
+    eventually("both directories have a journal", || {
+        broker.log().matches("go through a journal").count() == 2
+    });
+    let mut acknowledged = AcknowledgedValues::default();
+    let value = acknowledged.send(&mut kafka);
+    acknowledged.receive(&mut kafka, &value);
+    broker.kill();
+
+    fs::remove_file(path("data/placement")).unwrap();
+    fs::rename(path("other/journal/1000"), path("saved")).unwrap();
+    fs::write(path("other/journal/1000"), [0; 8192]).unwrap();
+    // The second start finds the incomplete table that the first one has written.
+    for _ in 0..2 {
+        let mut broker = launcher().spawn();
+        broker.wait_for_log("is needed to rebuild the file `placement`");
+        assert!(!broker.wait().success());
+    }
+
+    fs::rename(path("saved"), path("other/journal/1000")).unwrap();
+    let broker = launcher().start();
+    acknowledged.check(&mut Kafka::connect(broker.kafka()));
 }
 
 #[test]

@@ -26,7 +26,7 @@ use super::layout::LAYOUT_WITH_DIRECTORIES;
 use super::meta::{Meta, is_stored, read_meta, write_meta};
 use super::state::absolute;
 use super::table::Table;
-use super::{DirectorySet, DirectoryState, Retirement};
+use super::{DirectorySet, DirectoryState, Retirement, has_logs};
 use crate::file_system::MountTable;
 
 /// The file in which the other directories record the path of the metadata directory.
@@ -290,7 +290,7 @@ impl<'a> Discovery<'a> {
         }
         let is_expected =
             self.table.is_rebuilt || self.table.directories.contains_key(&directory.id);
-        if !is_expected && directory.logs.as_ref().is_some_and(|it| !it.is_empty()) {
+        if !is_expected && has_logs(path) {
             return mismatch(
                 path,
                 "has logs, but the file `placement` does not list it. If the directory was removed from this broker, its logs are outdated: move its contents away. Otherwise remove `placement`, which is then rebuilt",

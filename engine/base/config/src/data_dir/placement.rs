@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millrace_model::{LogId, SharedMap};
 
 use super::table::Table;
-use super::{DataDirError, DirectoryIndex, DirectoryState};
+use super::{DataDirError, DirectoryIndex, DirectoryState, Retirement};
 
 /// Maximum remembered preferences for partitions that are not placed yet.
 const MAX_PREFERENCES: usize = 100_000;
@@ -216,6 +216,25 @@ impl DirectorySet {
     /// Returns whether the table was rebuilt, so that logs may be missing.
     pub fn is_rebuilt(&self) -> bool {
         self.placement().is_rebuilt
+    }
+
+    /// Checks that a rebuilt table has seen every directory, once the journals' logs are placed.
+    ///
+    /// # Errors
+    /// A directory is offline. Its logs without a folder would begin again, empty, in another one.
+    pub fn check_complete(&self) -> Result<(), DataDirError> {
+        let needed = self.directories.iter().filter(|_| self.is_rebuilt());
+        for directory in needed.filter(|it| it.retirement != Some(Retirement::Lost)) {
+            if let (Some(_), Some(failure)) = (directory.id, directory.failure()) {
+                return Err(DataDirError::Mismatch {
+                    path: directory.path.clone(),
+                    reason: format!(
+                        "is needed to rebuild the file `placement`, but is offline: {failure}"
+                    ),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Returns the placed partitions.

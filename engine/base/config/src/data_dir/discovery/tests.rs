@@ -174,6 +174,34 @@ fn a_rebuilt_table_means_lost_logs_until_the_broker_has_registered() {
 }
 
 #[test]
+fn a_rebuilt_table_needs_every_directory_that_is_not_lost() {
+    let disks = Disks::new();
+    let is_complete = |names, lost| {
+        let opened = disks.open(names, lost).unwrap();
+        opened.directories().check_complete().is_ok()
+    };
+    assert!(is_complete("a", &[]));
+    fs::remove_file(disks.path("a/placement")).unwrap();
+    assert!(is_complete("a b", &[]));
+    disks.unmount("b");
+    assert!(!is_complete("a b", &[]));
+    assert!(!is_complete("a", &[]));
+    assert!(is_complete("a b", &disks.ids[1..]));
+}
+
+#[test]
+fn an_unlisted_directory_whose_logs_have_no_folders_is_rejected() {
+    let disks = Disks::new();
+    fs::rename(disks.create("b", 1), disks.path("b/logs/postponed")).unwrap();
+    fs::remove_file(disks.path("a/placement")).unwrap();
+    let opened = disks.open("a", &[]).unwrap();
+    opened.directories().clear_rebuilt();
+    opened.directories().save().unwrap();
+    drop(opened);
+    disks.assert_rejected("a b", &[], "does not list it");
+}
+
+#[test]
 fn superseded_copies_and_unfinished_journals_are_removed() {
     let disks = Disks::new();
     let (copy, original) = (disks.create("a", 1), disks.create("b", 1));
