@@ -1,7 +1,7 @@
 //! The I/O scheduler of a device, which keeps background work from delaying producers.
 //!
 //! The writes that producers and in-sync followers wait for never pass through it. They only report
-//! how long they took. All other large transfers ask for a [`Permit`] first.
+//! how long they took. Background transfers ask for a [`Permit`] first.
 //!
 //! | file | purpose |
 //! | --- | --- |
