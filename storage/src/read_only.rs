@@ -4,6 +4,7 @@
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
 use crate::footer::{Footer, Trailer};
 use crate::index::IndexEntry;
+use crate::journal::{JournalRun, visit_runs};
 use crate::layout::{START_FILE, log_id, segment_base, segment_name};
 use crate::limits::StorageLimits;
 use crate::position::Position;
@@ -119,7 +120,8 @@ pub async fn inspect_journals<D: Disk>(
     mut visit: impl FnMut(LogId, FrameSummary),
 ) -> Result<(), DiskError> {
     let shared = Shared::new(disk.clone(), root.to_owned(), StorageLimits::default());
-    let visit_run = |log: LogId, mut frames: &[u8]| {
+    let visit_run = |run: JournalRun, mut frames: &[u8]| {
+        let log = run.log;
         while let Ok(header) = FrameHeader::parse(frames, log.checksum_seed())
             && let Some((frame, rest)) = frames.split_at_checked(header.len())
             && let Ok(frame) = Frame::check_stored(frame, log.checksum_seed())
@@ -128,7 +130,7 @@ pub async fn inspect_journals<D: Disk>(
             frames = rest;
         }
     };
-    crate::journal::visit_runs(&shared, visit_run).await
+    visit_runs(&shared, |_| true, visit_run).await
 }
 
 /// Inspects the log `id` in `dir`, calling `visit` with the file name for each finding.

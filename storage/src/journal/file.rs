@@ -6,8 +6,8 @@ use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::planted::{Planted, is_planted};
 use crate::storage::Shared;
 use crate::watch::try_join_all;
-use millrace_model::{LogId, Timestamp};
-use std::collections::BTreeSet;
+use millrace_model::{FrameHeader, LogId, Offset, Timestamp};
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -123,15 +123,21 @@ async fn read<D: Disk>(file: D::File, path: PathBuf) -> Result<OpenedJournal<D>,
     })
 }
 
-/// Returns the logs that have runs of this broker in any journal.
-pub(super) async fn logs<D: Disk>(storage: &Shared<D>) -> Result<BTreeSet<LogId>, DiskError> {
-    let mut logs = BTreeSet::new();
-    for name in list(storage).await? {
-        let writes = open_read_only(storage, name).await?.recovered.writes;
-        let runs = writes.iter().flat_map(|it| &it.runs).map(|it| it.run);
-        let own = runs.filter(|it| it.broker == 0 || it.broker == storage.broker());
-        logs.extend(own.map(|it| it.log));
-    }
+/// Returns the logs that have runs of this broker in any journal, with their frames at offset 0.
+pub(super) async fn logs<D: Disk>(
+    storage: &Shared<D>,
+) -> Result<BTreeMap<LogId, Option<FrameHeader>>, DiskError> {
+    let mut logs = BTreeMap::new();
+    let is_first = |run: JournalRun| run.base == Offset::ZERO;
+    visit_runs(storage, is_first, |run, frames| {
+        if run.broker == 0 || run.broker == storage.broker() {
+            let first = logs.entry(run.log).or_default();
+            if is_first(run) {
+                *first = FrameHeader::parse(frames, run.log.checksum_seed()).ok();
+            }
+        }
+    })
+    .await?;
     Ok(logs)
 }
 
@@ -143,19 +149,24 @@ async fn open_read_only<D: Disk>(
     read(storage.disk.open(&path, OpenMode::Read).await?, path).await
 }
 
-/// Passes the frames of each run in all journals to `visit`, and changes nothing.
+/// Passes each run in all journals to `visit`, and changes nothing. Its frames may be omitted unless
+/// it `needs_frames`.
 pub(crate) async fn visit_runs<D: Disk>(
     storage: &Shared<D>,
-    mut visit: impl FnMut(LogId, &[u8]),
+    needs_frames: impl Fn(JournalRun) -> bool,
+    mut visit: impl FnMut(JournalRun, &[u8]),
 ) -> Result<(), DiskError> {
     for name in list(storage).await? {
         let journal = open_read_only(storage, name).await?;
         for write in &journal.recovered.writes {
-            let bytes = FileBlocks(&journal.file).read(write.blocks.clone()).await?;
+            let bytes = match write.runs.iter().any(|it| needs_frames(it.run)) {
+                true => FileBlocks(&journal.file).read(write.blocks.clone()).await?,
+                false => Default::default(),
+            };
             for located in &write.runs {
                 let at = (located.frames.start - position(write.blocks.start)) as usize;
                 let frames = bytes.get(at..at + located.len());
-                visit(located.run.log, frames.unwrap_or_default());
+                visit(located.run, frames.unwrap_or_default());
             }
         }
     }

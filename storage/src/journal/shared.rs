@@ -9,7 +9,8 @@ use crate::log::Log;
 use crate::log::misplaced::SearchScope;
 use crate::storage::{Shared, Storage};
 use crate::{ChangeError, Latch, OpenError};
-use millrace_model::{LeaderEpoch, LogId, Timestamp, TopicSettings};
+use millrace_model::{FrameHeader, LeaderEpoch, LogId, Timestamp, TopicSettings};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Journal statistics. Counters start when the journal is opened. In a shared journal, they and
@@ -167,12 +168,15 @@ impl<D: Disk> Storage<D> {
         file::list(&self.shared).await
     }
 
-    /// Returns the logs that may have records in any journal, without opening one.
+    /// Returns the logs that may have records in any journal, without opening one. Each has its
+    /// frame at offset 0 if a journal has that.
     ///
     /// # Errors
     /// [`DiskError`] if a journal cannot be read.
-    pub async fn logs_in_journals(&self) -> Result<Vec<LogId>, DiskError> {
-        file::logs(&self.shared).await.map(Vec::from_iter)
+    pub async fn logs_in_journals(
+        &self,
+    ) -> Result<BTreeMap<LogId, Option<FrameHeader>>, DiskError> {
+        file::logs(&self.shared).await
     }
 
     /// Returns a log that has used the journal `name`, which shows the shards that the file belongs

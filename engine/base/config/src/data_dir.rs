@@ -19,6 +19,7 @@
 //!
 //! **Invariant:** while a [`DataDir`] exists, no other process has one for the same directory.
 
+mod copies;
 mod discovery;
 mod error;
 mod files;
@@ -39,6 +40,7 @@ use std::sync::Arc;
 use millrace_model::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch};
 use millrace_replication::cluster::NO_LOGS;
 
+pub use copies::JournalLogs;
 pub use discovery::DirectorySettings;
 use discovery::Discovery;
 pub use error::DataDirError;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use millrace_config::config::DiskMode;
-use millrace_config::data_dir::DirectoryState;
+use millrace_config::data_dir::{DirectoryState, JournalLogs};
 use millrace_shard::partition::DirectoryParts;
 use millrace_shard::shard::journal::{self, JournalError};
 use millrace_shard::shard::storage;
@@ -90,11 +90,27 @@ pub(super) async fn drain_journals(
     inputs: &ShardInputs,
     directories: &[DirectoryParts],
 ) -> Result<(), StartError> {
+    let (set, mut journals) = (&inputs.directories, Vec::new());
+    for directory in directories.iter().filter(|_| set.has_multiple()) {
+        let mut logs = JournalLogs::new();
+        if directory.state.failure().is_none() {
+            match directory.storage.logs_in_journals().await {
+                Ok(found) => logs = found,
+                Err(error) => take_offline(directory, JournalError(error.to_string()))?,
+            }
+        }
+        journals.push(logs);
+    }
+    let conflicts = set.place_journal_logs(&journals)?;
+    let partitions = conflicts.keys().copied().collect();
     for directory in online(directories) {
-        let drained = journal::drain_others(directory, &inputs.directories).await;
+        let drained = journal::drain_others(directory, set, &partitions).await;
         drained.or_else(|error| take_offline(directory, error))?;
     }
-    Ok(inputs.directories.check_complete()?)
+    if let Some(conflict) = conflicts.into_values().next() {
+        return Err(conflict.into());
+    }
+    Ok(set.check_complete()?)
 }
 
 /// Opens the shard's journals.

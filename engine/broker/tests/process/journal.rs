@@ -199,6 +199,51 @@ fn the_placement_table_is_not_rebuilt_without_a_journal() {
 }
 
 #[test]
+fn an_older_table_does_not_discard_the_logs_of_a_directory_that_was_offline() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name| directory.path().join(name);
+    let both = format!("--data-dirs={0}/data,{0}/other", directory.path().display());
+    let launcher = || wide_launcher(directory.path(), 1, &[&both]);
+    let mut broker = launcher().start();
+    fs::copy(path("data/placement"), path("older")).unwrap();
+    let mut kafka = Kafka::connect(broker.kafka());
+    kafka.topic("t");
+    eventually("both directories have a journal", || {
+        broker.log().matches("go through a journal").count() == 2
+    });
+    let mut acknowledged = AcknowledgedValues::default();
+    let value = acknowledged.send(&mut kafka);
+    acknowledged.receive(&mut kafka, &value);
+    broker.kill();
+
+    fs::copy(path("older"), path("data/placement")).unwrap();
+    fs::rename(path("other"), path("unmounted")).unwrap();
+    let mut broker = launcher().start();
+    let mut kafka = Kafka::connect(broker.kafka());
+    let value = acknowledged.send(&mut kafka);
+    AcknowledgedValues::default().receive(&mut kafka, &value);
+    assert!(broker.terminate().success());
+
+    fs::rename(path("unmounted"), path("other")).unwrap();
+    // A folder can cause the first refusal, and the journal's other logs then cause the second.
+    let mut removed = 0;
+    while removed < PARTITIONS / 2 {
+        let mut broker = launcher().spawn();
+        broker.wait_for_log("records than");
+        assert!(!broker.wait().success());
+        for entry in fs::read_dir(path("other/logs")).unwrap() {
+            let name = entry.unwrap().file_name();
+            let copy = path("data/logs").join(&name);
+            if name != "postponed" && fs::remove_dir_all(copy).is_ok() {
+                removed += 1;
+            }
+        }
+    }
+    let broker = launcher().start();
+    acknowledged.check(&mut Kafka::connect(broker.kafka()));
+}
+
+#[test]
 fn older_metadata_does_not_discard_logs_without_a_folder() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name| directory.path().join(name);

@@ -7,7 +7,7 @@
 //! therefore includes the shard count, and journals for another count are drained and removed
 //! before any log is opened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -102,27 +102,22 @@ fn plan(group: &JournalGroup, epoch: LeaderEpoch, memory: usize) -> JournalPlan 
 
 /// Drains the journals of other shard counts, and those under another journal's name, into their logs
 /// and removes them. Must run before any log is opened.
+///
+/// With `conflicts`, it drains all journals, so that each copy of those partitions has a folder.
 #[boxed]
 pub async fn drain_others(
     directory: &DirectoryParts,
     set: &DirectorySet,
+    conflicts: &BTreeSet<LogId>,
 ) -> Result<(), JournalError> {
     let (storage, group) = (&directory.storage, &directory.journal);
-    if set.has_multiple() {
-        // A table that was built from folders lacks the logs that had none yet. They are added
-        // before any shard can place them elsewhere.
-        let logs = storage.logs_in_journals().await;
-        for log in logs.map_err(JournalError::from_error)? {
-            if set.directory_of(log).is_none() {
-                set.assign(log, directory.state.index());
-            }
-        }
-    }
-    let is_placed_here = |log| set.directory_of(log) == Some(directory.state.index());
+    let is_placed_here = |log: LogId| {
+        set.directory_of(log) == Some(directory.state.index()) || conflicts.contains(&log.parent())
+    };
     let journals = storage.journals().await.map_err(JournalError::from_error)?;
     let mut undrained = BTreeMap::new();
     for journal in journals {
-        if group.is_current(journal) {
+        if group.is_current(journal) && conflicts.is_empty() {
             let log = storage.any_log_in_journal(journal).await;
             let Some(log) = log.filter(|it| !group.belongs_in(*it, journal)) else {
                 continue;

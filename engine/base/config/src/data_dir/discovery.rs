@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use millrace_controller::random_cluster_id;
-use millrace_model::{BrokerId, DirectoryId, FrameHeader, LogId, Offset};
-use millrace_storage::read_only::base_of_segment;
-use millrace_storage::{LOGS_DIR, MOVING_SUFFIX, find_frame_headers, log_id};
+use millrace_model::{BrokerId, DirectoryId, LogId};
+use millrace_storage::{LOGS_DIR, MOVING_SUFFIX};
 
+use super::copies::{check_superseded, list_logs};
 use super::error::{DataDirError, io_error};
 use super::files::{lock, remove_unfinished_journals, sync_directory};
 use super::layout::LAYOUT_WITH_DIRECTORIES;
@@ -255,7 +255,7 @@ impl<'a> Discovery<'a> {
         {
             Some((path, _)) if self.table.is_rebuilt => mismatch(
                 path,
-                "is empty, and the placement table is lost; mount its disk, or remove it from log.dirs for one start",
+                "is empty, and the placement table is lost; mount its disk, or, only if it is new or its data is lost, remove it from log.dirs for one start",
             ),
             _ => Ok(()),
         }
@@ -368,7 +368,9 @@ impl<'a> Discovery<'a> {
     /// Stores the table with the current paths, without retired directories that have no partitions.
     fn record_directories(&mut self) -> Result<(), DataDirError> {
         let is_needed = |(id, path): &(DirectoryId, &Path)| {
-            self.table.has_partitions(*id) || self.is_unavailable(path)
+            // A rebuilt table may still lack the logs that are only in that directory's journals.
+            let is_unseen = self.table.is_rebuilt && !self.settings.lost.contains(id);
+            is_unseen || self.table.has_partitions(*id) || self.is_unavailable(path)
         };
         let needed: BTreeSet<DirectoryId> =
             self.missing().filter(is_needed).map(|(id, _)| id).collect();
@@ -495,49 +497,6 @@ fn inspect(path: PathBuf, node: BrokerId) -> Result<Option<OnlineDirectory>, Dat
         logs,
         lock,
     }))
-}
-
-fn list_logs(directory: &Path) -> Result<Option<Vec<LogId>>, DataDirError> {
-    let path = directory.join(LOGS_DIR);
-    let entries = match fs::read_dir(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        entries => entries.map_err(io_error("list", &path))?,
-    };
-    let mut logs = Vec::new();
-    for entry in entries {
-        let name = entry.map_err(io_error("list", &path))?.file_name();
-        logs.extend(name.to_str().and_then(log_id));
-    }
-    Ok(Some(logs))
-}
-
-/// Rejects a copy of a log that has later records than the one that the table names. The table and
-/// that one are then older than a move.
-fn check_superseded(other: &Path, recorded: &Path, log: LogId) -> Result<(), DataDirError> {
-    let [ahead, behind] = [other, recorded].map(|it| it.join(LOGS_DIR).join(log.to_string()));
-    match end_offset(&ahead, log) > end_offset(&behind, log) {
-        true => mismatch(
-            &ahead,
-            format!(
-                "has later records than {}, which the file `placement` names; move the older copy away",
-                behind.display()
-            ),
-        ),
-        false => Ok(()),
-    }
-}
-
-/// Returns the end offset of what can be read of a log's last segment.
-fn end_offset(folder: &Path, log: LogId) -> Offset {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let segments =
-        entries.filter_map(|it| Some((base_of_segment(it.file_name().to_str()?)?, it.path())));
-    let Some((mut end, path)) = segments.max() else {
-        return Offset::ZERO;
-    };
-    let extend = |_, header: FrameHeader| end = end.max(header.next_offset());
-    let _ = File::open(path).and_then(|file| find_frame_headers(file, log, extend));
-    end
 }
 
 fn store_meta(directory: &Path, meta: &Meta) -> Result<(), DataDirError> {

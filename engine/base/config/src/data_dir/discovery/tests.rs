@@ -1,13 +1,14 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use millrace_model::{
-    BatchBuilder, BatchSpec, ClusterId, Header, PartitionId, Timestamp, TopicId, frame_for_batch,
+    BatchBuilder, BatchSpec, ClusterId, FrameHeader, Header, PartitionId, Timestamp, TopicId,
+    frame_for_batch,
 };
 use millrace_replication::cluster::NO_LOGS;
 
 use super::*;
 use crate::data_dir::meta::{META, META_COPY};
-use crate::data_dir::{DataDir, DirectoryIndex};
+use crate::data_dir::{DataDir, DirectoryIndex, JournalLogs};
 
 /// A broker whose directories `a` and `b` have the partitions 0 and 1.
 struct Disks {
@@ -21,6 +22,24 @@ fn log(partition: u32) -> LogId {
         topic: TopicId([1; 16]),
         partition: PartitionId(partition),
     }
+}
+
+/// Returns the first frame of partition 1, with this append time.
+fn frame(appended_at: i64) -> Vec<u8> {
+    let (mut builder, headers) = (BatchBuilder::new(), [] as [Header<'_>; 0]);
+    builder
+        .append(None, Some(b"value"), headers, Timestamp(0))
+        .unwrap();
+    let batch = builder.build(&BatchSpec::default()).unwrap();
+    let (mut frame, seed) = (
+        frame_for_batch(log(1), &batch).unwrap(),
+        log(1).checksum_seed(),
+    );
+    let mut header = FrameHeader::parse(&frame, seed).unwrap();
+    header.append_timestamp = Timestamp(appended_at);
+    let sealed = header.seal(seed);
+    frame[..sealed.len()].copy_from_slice(&sealed);
+    frame
 }
 
 fn failures(opened: &DataDir) -> Vec<Option<Retirement>> {
@@ -182,6 +201,7 @@ fn a_rebuilt_table_needs_every_directory_that_is_not_lost() {
     };
     assert!(is_complete("a", &[]));
     fs::remove_file(disks.path("a/placement")).unwrap();
+    fs::remove_dir(disks.create("b", 1)).unwrap();
     assert!(is_complete("a b", &[]));
     disks.unmount("b");
     assert!(!is_complete("a b", &[]));
@@ -226,19 +246,59 @@ fn superseded_copies_and_unfinished_journals_are_removed() {
 fn a_copy_with_later_records_is_not_removed() {
     let disks = Disks::new();
     let (moved, original) = (disks.create("a", 1), disks.create("b", 1));
-    let (mut builder, headers) = (BatchBuilder::new(), [] as [Header<'_>; 0]);
-    builder
-        .append(None, Some(b"value"), headers, Timestamp(0))
-        .unwrap();
-    let frame = frame_for_batch(log(1), &builder.build(&BatchSpec::default()).unwrap()).unwrap();
     let segment = "00000000000000000000.log";
-    fs::write(moved.join(segment), [&[0; 64][..], &frame].concat()).unwrap();
+    fs::write(moved.join(segment), [&[0; 64][..], &frame(1)].concat()).unwrap();
     fs::write(original.join(segment), [0; 4096]).unwrap();
     disks.assert_rejected("a b", &[], "has later records");
     fs::remove_dir_all(original).unwrap();
     let opened = disks.open("a b", &[]).unwrap();
     let directory = opened.directories().directory_of(log(1));
     assert!(directory == Some(DirectoryIndex(0)) && moved.exists());
+}
+
+#[test]
+fn a_copy_with_other_records_is_not_removed() {
+    let disks = Disks::new();
+    let segment = |name| disks.create(name, 1).join("00000000000000000000.log");
+    let (other, recorded) = (segment("a"), segment("b"));
+    fs::write(&other, frame(1)).unwrap();
+    fs::write(&recorded, frame(2)).unwrap();
+    disks.assert_rejected("a b", &[], "has other records");
+    fs::write(&recorded, frame(1)).unwrap();
+    drop(disks.open("a b", &[]).unwrap());
+    assert!(!other.exists());
+}
+
+#[test]
+fn journaled_records_yield_only_to_their_successor() {
+    let header = |at| FrameHeader::parse(&frame(at), log(1).checksum_seed()).ok();
+    let journal = |first| JournalLogs::from_iter(Option::map(first, |at| (log(1), header(at))));
+    // The segment and the journal of `b`, which the table names, and the expected directory.
+    let cases = [
+        (None, None, Some(0)),
+        (Some((0, frame(1))), None, Some(1)),
+        (Some((7, Vec::new())), None, Some(1)),
+        (None, Some(1), Some(1)),
+        (Some((0, Vec::new())), Some(1), Some(1)),
+        (Some((0, frame(2))), None, None),
+        (Some((0, Vec::new())), None, None),
+        (None, Some(2), None),
+    ];
+    for (case, (segment, journaled, expected)) in cases.into_iter().enumerate() {
+        let disks = Disks::new();
+        let folder = disks.create("b", 1);
+        match segment {
+            Some((base, bytes)) => fs::write(folder.join(format!("{base:020}.log")), bytes),
+            None => fs::remove_dir(folder),
+        }
+        .unwrap();
+        let opened = disks.open("a b", &[]).unwrap();
+        let set = opened.directories();
+        let conflicts = set.place_journal_logs(&[journal(Some(1)), journal(journaled)]);
+        let directory = set.directory_of(log(1)).map(|it| it.0);
+        let has_conflict = conflicts.unwrap().contains_key(&log(1));
+        assert_eq!(directory.filter(|_| !has_conflict), expected, "case {case}");
+    }
 }
 
 #[test]
