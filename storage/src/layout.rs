@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 /// Directory of all logs, below the data directory.
 pub const LOGS_DIR: &str = "logs";
 
-/// See [`crate::start_file`].
-pub(crate) const START_FILE: &str = "log-start";
+/// The file of a log that records its start offset.
+pub const START_FILE: &str = "log-start";
 
 /// The temporary name of a new log-start file.
 pub(crate) const NEW_START_FILE: &str = "log-start.new";

@@ -65,7 +65,7 @@ pub use journal::{
     JournalDrainReport, JournalGrowth, JournalPlan, JournalReport, JournalStats, SharedJournal,
 };
 pub use kept_file::{KeptContent, KeptFile};
-pub use layout::{LOGS_DIR, MOVING_SUFFIX, log_id};
+pub use layout::{LOGS_DIR, MOVING_SUFFIX, START_FILE, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{
     Appended, Backlog, Block, CacheLoan, CopiedMove, CopyRequest, CopyResult, FrameRun, Log,

@@ -133,6 +133,17 @@ pub async fn inspect_journals<D: Disk>(
     visit_runs(&shared, |_| true, visit_run).await
 }
 
+/// Returns the start offset of the log `id` from its log-start file and the `base` of its first
+/// segment, or `None` if the file is damaged. Evicted records count as part of the log.
+#[must_use]
+pub fn start_of_log(start_file: &[u8], id: LogId, base: Offset) -> Option<Offset> {
+    let file = StartFile::decode(start_file, id.checksum_seed()).ok()?;
+    Some(match file.tier {
+        Some(_) => file.log_start,
+        None => file.log_start.max(base),
+    })
+}
+
 /// Inspects the log `id` in `dir`, calling `visit` with the file name for each finding.
 ///
 /// # Errors

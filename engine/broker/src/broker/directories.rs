@@ -101,15 +101,12 @@ pub(super) async fn drain_journals(
         }
         journals.push(logs);
     }
-    let conflicts = set.place_journal_logs(&journals)?;
-    let partitions = conflicts.keys().copied().collect();
+    let unproven = set.place_journal_logs(&journals)?;
     for directory in online(directories) {
-        let drained = journal::drain_others(directory, set, &partitions).await;
+        let drained = journal::drain_others(directory, set, &unproven).await;
         drained.or_else(|error| take_offline(directory, error))?;
     }
-    if let Some(conflict) = conflicts.into_values().next() {
-        return Err(conflict.into());
-    }
+    set.dispose_of_copies(&unproven)?;
     Ok(set.check_complete()?)
 }
 

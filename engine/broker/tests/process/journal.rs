@@ -166,22 +166,27 @@ fn records_and_groups_of_logs_without_a_folder_survive_a_kill() {
     }
 }
 
+/// Kills a broker that has one batch of each partition only in its `journals`.
+fn kill_with_journaled_batches(mut broker: BrokerProcess, journals: usize) -> AcknowledgedValues {
+    let mut kafka = Kafka::connect(broker.kafka());
+    kafka.topic("t");
+    eventually("each directory has a journal", || {
+        broker.log().matches("go through a journal").count() >= journals
+    });
+    let mut acknowledged = AcknowledgedValues::default();
+    let value = acknowledged.send(&mut kafka);
+    acknowledged.receive(&mut kafka, &value);
+    broker.kill();
+    acknowledged
+}
+
 #[test]
 fn the_placement_table_is_not_rebuilt_without_a_journal() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name| directory.path().join(name);
     let both = format!("--data-dirs={0}/data,{0}/other", directory.path().display());
     let launcher = || wide_launcher(directory.path(), 1, &[&both]);
-    let mut broker = launcher().start();
-    let mut kafka = Kafka::connect(broker.kafka());
-    kafka.topic("t");
-    eventually("both directories have a journal", || {
-        broker.log().matches("go through a journal").count() == 2
-    });
-    let mut acknowledged = AcknowledgedValues::default();
-    let value = acknowledged.send(&mut kafka);
-    acknowledged.receive(&mut kafka, &value);
-    broker.kill();
+    let acknowledged = kill_with_journaled_batches(launcher().start(), 2);
 
     fs::remove_file(path("data/placement")).unwrap();
     fs::rename(path("other/journal/1000"), path("saved")).unwrap();
@@ -200,47 +205,49 @@ fn the_placement_table_is_not_rebuilt_without_a_journal() {
 
 #[test]
 fn an_older_table_does_not_discard_the_logs_of_a_directory_that_was_offline() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = |name| directory.path().join(name);
-    let both = format!("--data-dirs={0}/data,{0}/other", directory.path().display());
-    let launcher = || wide_launcher(directory.path(), 1, &[&both]);
-    let mut broker = launcher().start();
-    fs::copy(path("data/placement"), path("older")).unwrap();
-    let mut kafka = Kafka::connect(broker.kafka());
-    kafka.topic("t");
-    eventually("both directories have a journal", || {
-        broker.log().matches("go through a journal").count() == 2
-    });
-    let mut acknowledged = AcknowledgedValues::default();
-    let value = acknowledged.send(&mut kafka);
-    acknowledged.receive(&mut kafka, &value);
-    broker.kill();
+    // The logs begin again in `second`, which can be offline in turn unless it has the metadata.
+    for (second, journals) in [("data", 2), ("third", 3)] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let root = directory.path().display();
+        let both = format!("--data-dirs={root}/{second},{root}/other");
+        let launcher = || wide_launcher(directory.path(), 1, &[&both]);
+        let broker = launcher().start();
+        fs::copy(path("data/placement"), path("older")).unwrap();
+        let mut acknowledged = kill_with_journaled_batches(broker, journals);
 
-    fs::copy(path("older"), path("data/placement")).unwrap();
-    fs::rename(path("other"), path("unmounted")).unwrap();
-    let mut broker = launcher().start();
-    let mut kafka = Kafka::connect(broker.kafka());
-    let value = acknowledged.send(&mut kafka);
-    AcknowledgedValues::default().receive(&mut kafka, &value);
-    assert!(broker.terminate().success());
+        fs::copy(path("older"), path("data/placement")).unwrap();
+        fs::rename(path("other"), path("unmounted")).unwrap();
+        let mut broker = launcher().start();
+        let mut kafka = Kafka::connect(broker.kafka());
+        let value = acknowledged.send(&mut kafka);
+        AcknowledgedValues::default().receive(&mut kafka, &value);
+        assert!(broker.terminate().success());
+        fs::rename(path("unmounted"), path("other")).unwrap();
 
-    fs::rename(path("unmounted"), path("other")).unwrap();
-    // A folder can cause the first refusal, and the journal's other logs then cause the second.
-    let mut removed = 0;
-    while removed < PARTITIONS / 2 {
-        let mut broker = launcher().spawn();
-        broker.wait_for_log("records than");
-        assert!(!broker.wait().success());
-        for entry in fs::read_dir(path("other/logs")).unwrap() {
-            let name = entry.unwrap().file_name();
-            let copy = path("data/logs").join(&name);
-            if name != "postponed" && fs::remove_dir_all(copy).is_ok() {
-                removed += 1;
+        if second != "data" {
+            fs::rename(path(second), path("unmounted")).unwrap();
+            assert!(launcher().start().terminate().success());
+            fs::rename(path("unmounted"), path(second)).unwrap();
+        }
+
+        // A folder can cause the first refusal, and the journal's other logs then cause the second.
+        let mut removed = 0;
+        while removed < PARTITIONS / 2 {
+            let mut broker = launcher().spawn();
+            broker.wait_for_log("records than");
+            assert!(!broker.wait().success());
+            for entry in fs::read_dir(path("other/logs")).unwrap() {
+                let name = entry.unwrap().file_name();
+                let copy = path(second).join("logs").join(&name);
+                if name != "postponed" && fs::remove_dir_all(copy).is_ok() {
+                    removed += 1;
+                }
             }
         }
+        let broker = launcher().start();
+        acknowledged.check(&mut Kafka::connect(broker.kafka()));
     }
-    let broker = launcher().start();
-    acknowledged.check(&mut Kafka::connect(broker.kafka()));
 }
 
 #[test]

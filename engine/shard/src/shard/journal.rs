@@ -103,21 +103,21 @@ fn plan(group: &JournalGroup, epoch: LeaderEpoch, memory: usize) -> JournalPlan 
 /// Drains the journals of other shard counts, and those under another journal's name, into their logs
 /// and removes them. Must run before any log is opened.
 ///
-/// With `conflicts`, it drains all journals, so that each copy of those partitions has a folder.
+/// If any partitions have copies `to_compare`, it drains all journals, so that each copy has a folder.
 #[boxed]
 pub async fn drain_others(
     directory: &DirectoryParts,
     set: &DirectorySet,
-    conflicts: &BTreeSet<LogId>,
+    to_compare: &BTreeSet<LogId>,
 ) -> Result<(), JournalError> {
     let (storage, group) = (&directory.storage, &directory.journal);
     let is_placed_here = |log: LogId| {
-        set.directory_of(log) == Some(directory.state.index()) || conflicts.contains(&log.parent())
+        set.directory_of(log) == Some(directory.state.index()) || to_compare.contains(&log.parent())
     };
     let journals = storage.journals().await.map_err(JournalError::from_error)?;
     let mut undrained = BTreeMap::new();
     for journal in journals {
-        if group.is_current(journal) && conflicts.is_empty() {
+        if group.is_current(journal) && to_compare.is_empty() {
             let log = storage.any_log_in_journal(journal).await;
             let Some(log) = log.filter(|it| !group.belongs_in(*it, journal)) else {
                 continue;

@@ -19,7 +19,7 @@ use millrace_controller::random_cluster_id;
 use millrace_model::{BrokerId, DirectoryId, LogId};
 use millrace_storage::{LOGS_DIR, MOVING_SUFFIX};
 
-use super::copies::{check_superseded, list_logs};
+use super::copies::{Disposal, compare, list_logs};
 use super::error::{DataDirError, io_error};
 use super::files::{lock, remove_unfinished_journals, sync_directory};
 use super::layout::LAYOUT_WITH_DIRECTORIES;
@@ -162,12 +162,8 @@ impl<'a> Discovery<'a> {
         }
         self.record_directories()?;
         let states = self.states();
-        for (index, log) in stale {
-            let logs = states[index].path.join(LOGS_DIR);
-            let copy = logs.join(log.to_string());
-            millrace_log::info!(path = %copy.display(), "removing a copy of a log that is in another directory");
-            let removed = fs::remove_dir_all(&copy).map_err(io_error("remove", &copy));
-            if let Err(error) = removed.and_then(|()| sync_directory(&logs)) {
+        for (index, log, disposal) in stale {
+            if let Err(error) = disposal.apply(&states[index].path, log) {
                 states[index].fail(error.to_string());
             }
         }
@@ -301,7 +297,7 @@ impl<'a> Discovery<'a> {
 
     /// Adds the logs that were found to the table. Returns the superseded copies, each with the
     /// index of its directory.
-    fn record_logs(&mut self) -> Result<Vec<(usize, LogId)>, DataDirError> {
+    fn record_logs(&mut self) -> Result<Vec<(usize, LogId, Disposal)>, DataDirError> {
         let mut log_copies: BTreeMap<LogId, Vec<(usize, LogId)>> = BTreeMap::new();
         for (index, directory) in self.online.iter().enumerate() {
             for log in directory.logs.iter().flatten() {
@@ -321,8 +317,8 @@ impl<'a> Discovery<'a> {
                 for (index, log) in others {
                     let current = copies.iter().find(|it| is_recorded(it));
                     let current = current.expect("the recorded directory has a copy").0;
-                    check_superseded(&self.online[index].path, &self.online[current].path, log)?;
-                    stale.push((index, log));
+                    let (other, current) = (&self.online[index].path, &self.online[current].path);
+                    stale.push((index, log, compare(other, current, log)?));
                 }
             } else if recorded.is_none_or(|id| self.is_online(id)) {
                 let directory = &self.online[copies[0].0];

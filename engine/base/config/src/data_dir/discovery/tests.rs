@@ -26,6 +26,15 @@ fn log(partition: u32) -> LogId {
 
 /// Returns the first frame of partition 1, with this append time.
 fn frame(appended_at: i64) -> Vec<u8> {
+    frame_with(appended_at, 1)
+}
+
+/// Returns a frame that compaction has emptied, and merged with a later one.
+fn emptied_frame() -> Vec<u8> {
+    frame_with(9, 0)
+}
+
+fn frame_with(appended_at: i64, record_count: u32) -> Vec<u8> {
     let (mut builder, headers) = (BatchBuilder::new(), [] as [Header<'_>; 0]);
     builder
         .append(None, Some(b"value"), headers, Timestamp(0))
@@ -36,7 +45,7 @@ fn frame(appended_at: i64) -> Vec<u8> {
         log(1).checksum_seed(),
     );
     let mut header = FrameHeader::parse(&frame, seed).unwrap();
-    header.append_timestamp = Timestamp(appended_at);
+    (header.append_timestamp, header.record_count) = (Timestamp(appended_at), record_count);
     let sealed = header.seal(seed);
     frame[..sealed.len()].copy_from_slice(&sealed);
     frame
@@ -270,6 +279,53 @@ fn a_copy_with_other_records_is_not_removed() {
 }
 
 #[test]
+fn a_copy_that_cannot_be_compared_is_set_aside() {
+    let disks = Disks::new();
+    let segment = |name, base: u64| disks.create(name, 1).join(format!("{base:020}.log"));
+    let kept = |serial| disks.path(&format!("a/set-aside/{serial}/{}", log(1)));
+    let start = || {
+        let other = segment("a", 0);
+        fs::write(&other, frame(1)).unwrap();
+        assert_eq!(failures(&disks.open("a b", &[]).unwrap()), []);
+        assert!(!other.exists());
+    };
+    fs::write(segment("b", 0), emptied_frame()).unwrap();
+    for serial in 0..2 {
+        start();
+        let file = kept(serial).join("00000000000000000000.log");
+        assert_eq!(fs::read(file).unwrap(), frame(1));
+    }
+
+    // Retention has deleted that offset.
+    fs::rename(segment("b", 0), segment("b", 7)).unwrap();
+    start();
+    assert!(!kept(2).exists());
+
+    // The first segment may have been evicted instead.
+    fs::write(disks.create("b", 1).join("log-start"), "damaged").unwrap();
+    start();
+    assert!(kept(2).exists());
+}
+
+#[test]
+fn journaled_records_stay_while_the_recorded_directory_is_offline() {
+    let first = FrameHeader::parse(&frame(1), log(1).checksum_seed()).ok();
+    for (first, has_folder) in [(None, false), (first, false), (None, true), (first, true)] {
+        let disks = Disks::new();
+        let folder = has_folder.then(|| disks.create("a", 1));
+        disks.unmount("b");
+        let opened = disks.open("a b", &[]).unwrap();
+        let set = opened.directories();
+        let journals = [JournalLogs::from([(log(1), first)]), JournalLogs::new()];
+        let unproven = set.place_journal_logs(&journals).unwrap();
+        assert_eq!(unproven.contains(&log(1)), first.is_some() || has_folder);
+        set.dispose_of_copies(&unproven).unwrap();
+        assert!(folder.is_none_or(|it| it.exists()));
+        assert_eq!(set.directory_of(log(1)), Some(DirectoryIndex(1)));
+    }
+}
+
+#[test]
 fn journaled_records_yield_only_to_their_successor() {
     let header = |at| FrameHeader::parse(&frame(at), log(1).checksum_seed()).ok();
     let journal = |first| JournalLogs::from_iter(Option::map(first, |at| (log(1), header(at))));
@@ -282,6 +338,7 @@ fn journaled_records_yield_only_to_their_successor() {
         (Some((0, Vec::new())), Some(1), Some(1)),
         (Some((0, frame(2))), None, None),
         (Some((0, Vec::new())), None, None),
+        (Some((0, emptied_frame())), None, None),
         (None, Some(2), None),
     ];
     for (case, (segment, journaled, expected)) in cases.into_iter().enumerate() {
@@ -294,10 +351,10 @@ fn journaled_records_yield_only_to_their_successor() {
         .unwrap();
         let opened = disks.open("a b", &[]).unwrap();
         let set = opened.directories();
-        let conflicts = set.place_journal_logs(&[journal(Some(1)), journal(journaled)]);
+        let unproven = set.place_journal_logs(&[journal(Some(1)), journal(journaled)]);
         let directory = set.directory_of(log(1)).map(|it| it.0);
-        let has_conflict = conflicts.unwrap().contains_key(&log(1));
-        assert_eq!(directory.filter(|_| !has_conflict), expected, "case {case}");
+        let is_drained = unproven.unwrap().contains(&log(1));
+        assert_eq!(directory.filter(|_| !is_drained), expected, "case {case}");
     }
 }
 
