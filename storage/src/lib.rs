@@ -58,11 +58,12 @@ pub use compaction::{
 pub use decoder::DecodeError;
 pub use error::{AppendError, ChangeError, Latch, LogProblem, OpenError, ReadError};
 pub use expiry_time::ExpiryClock;
-pub use frame_headers::find_frame_headers;
+pub use frame_headers::{find_frame_header, find_frame_headers};
 pub use high_watermarks::{HighWatermarks, StoredHighWatermark};
 pub use index::IndexEntry;
 pub use journal::{
-    JournalDrainReport, JournalGrowth, JournalPlan, JournalReport, JournalStats, SharedJournal,
+    JournalDrainReport, JournalGrowth, JournalPlan, JournalReport, JournalStats, JournaledLog,
+    SharedJournal,
 };
 pub use kept_file::{KeptContent, KeptFile};
 pub use layout::{LOGS_DIR, MOVING_SUFFIX, START_FILE, log_id};

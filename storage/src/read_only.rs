@@ -130,18 +130,28 @@ pub async fn inspect_journals<D: Disk>(
             frames = rest;
         }
     };
-    visit_runs(&shared, |_| true, visit_run).await
+    visit_runs(&shared, visit_run).await
 }
 
-/// Returns the start offset of the log `id` from its log-start file and the `base` of its first
-/// segment, or `None` if the file is damaged. Evicted records count as part of the log.
-#[must_use]
-pub fn start_of_log(start_file: &[u8], id: LogId, base: Offset) -> Option<Offset> {
-    let file = StartFile::decode(start_file, id.checksum_seed()).ok()?;
-    Some(match file.tier {
-        Some(_) => file.log_start,
-        None => file.log_start.max(base),
-    })
+/// The offsets at which a log begins.
+#[derive(Clone, Copy, Debug)]
+pub struct LogStarts {
+    /// The log start offset.
+    pub log: Offset,
+    /// The first offset that is neither deleted nor evicted.
+    pub local: Offset,
+}
+
+impl LogStarts {
+    /// Reads the log-start file of the log `id`, whose first segment begins at `base`. Returns `None`
+    /// if the file is damaged.
+    #[must_use]
+    pub fn decode(start_file: &[u8], id: LogId, base: Offset) -> Option<Self> {
+        let file = StartFile::decode(start_file, id.checksum_seed()).ok()?;
+        let local = file.local_start().max(base);
+        let log = file.tier.map_or(local, |_| file.log_start);
+        Some(Self { log, local })
+    }
 }
 
 /// Inspects the log `id` in `dir`, calling `visit` with the file name for each finding.

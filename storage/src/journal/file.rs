@@ -123,17 +123,27 @@ async fn read<D: Disk>(file: D::File, path: PathBuf) -> Result<OpenedJournal<D>,
     })
 }
 
-/// Returns the logs that have runs of this broker in any journal, with their frames at offset 0.
+/// What the journals of a directory have of one log.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct JournaledLog {
+    /// Whether a run begins at offset 0.
+    pub has_first_batch: bool,
+    /// The frame that was written last.
+    pub last: Option<FrameHeader>,
+}
+
+/// Returns the logs that have runs of this broker in any journal.
 pub(super) async fn logs<D: Disk>(
     storage: &Shared<D>,
-) -> Result<BTreeMap<LogId, Option<FrameHeader>>, DiskError> {
-    let mut logs = BTreeMap::new();
-    let is_first = |run: JournalRun| run.base == Offset::ZERO;
-    visit_runs(storage, is_first, |run, frames| {
+) -> Result<BTreeMap<LogId, JournaledLog>, DiskError> {
+    let mut logs = BTreeMap::<LogId, JournaledLog>::new();
+    visit_runs(storage, |run, mut frames| {
         if run.broker == 0 || run.broker == storage.broker() {
-            let first = logs.entry(run.log).or_default();
-            if is_first(run) {
-                *first = FrameHeader::parse(frames, run.log.checksum_seed()).ok();
+            let log = logs.entry(run.log).or_default();
+            log.has_first_batch |= run.base == Offset::ZERO;
+            while let Ok(header) = FrameHeader::parse(frames, run.log.checksum_seed()) {
+                log.last = Some(header);
+                frames = frames.get(header.len()..).unwrap_or_default();
             }
         }
     })
@@ -149,20 +159,15 @@ async fn open_read_only<D: Disk>(
     read(storage.disk.open(&path, OpenMode::Read).await?, path).await
 }
 
-/// Passes each run in all journals to `visit`, and changes nothing. Its frames may be omitted unless
-/// it `needs_frames`.
+/// Passes each run in all journals to `visit`, and changes nothing.
 pub(crate) async fn visit_runs<D: Disk>(
     storage: &Shared<D>,
-    needs_frames: impl Fn(JournalRun) -> bool,
     mut visit: impl FnMut(JournalRun, &[u8]),
 ) -> Result<(), DiskError> {
     for name in list(storage).await? {
         let journal = open_read_only(storage, name).await?;
         for write in &journal.recovered.writes {
-            let bytes = match write.runs.iter().any(|it| needs_frames(it.run)) {
-                true => FileBlocks(&journal.file).read(write.blocks.clone()).await?,
-                false => Default::default(),
-            };
+            let bytes = FileBlocks(&journal.file).read(write.blocks.clone()).await?;
             for located in &write.runs {
                 let at = (located.frames.start - position(write.blocks.start)) as usize;
                 let frames = bytes.get(at..at + located.len());

@@ -40,7 +40,7 @@ use crate::disk::BLOCK_LEN;
 pub(crate) use codec::JournalRun;
 use codec::{HEADER_LEN, JournalWrite, LABEL_BLOCKS, Label, Shape};
 pub(crate) use file::visit_runs;
-pub use file::{JournalGrowth, JournalPlan};
+pub use file::{JournalGrowth, JournalPlan, JournaledLog};
 pub(crate) use handle::Journal;
 pub use handle::{JournalReport, SharedJournal};
 pub(crate) use held::LogProgress;

@@ -9,7 +9,7 @@ use crate::log::Log;
 use crate::log::misplaced::SearchScope;
 use crate::storage::{Shared, Storage};
 use crate::{ChangeError, Latch, OpenError};
-use millrace_model::{FrameHeader, LeaderEpoch, LogId, Timestamp, TopicSettings};
+use millrace_model::{LeaderEpoch, LogId, Timestamp, TopicSettings};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -168,14 +168,11 @@ impl<D: Disk> Storage<D> {
         file::list(&self.shared).await
     }
 
-    /// Returns the logs that may have records in any journal, without opening one. Each has its
-    /// frame at offset 0 if a journal has that.
+    /// Returns the logs that may have records in any journal, without opening one.
     ///
     /// # Errors
     /// [`DiskError`] if a journal cannot be read.
-    pub async fn logs_in_journals(
-        &self,
-    ) -> Result<BTreeMap<LogId, Option<FrameHeader>>, DiskError> {
+    pub async fn logs_in_journals(&self) -> Result<BTreeMap<LogId, file::JournaledLog>, DiskError> {
         file::logs(&self.shared).await
     }
 

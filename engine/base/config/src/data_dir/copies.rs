@@ -3,37 +3,36 @@
 //! A move leaves a copy in its source. An older or rebuilt table can also name a log that began
 //! again while the directory of the original was offline.
 //!
-//! **Invariant:** a copy is deleted only if the one that the table names has its first batch, or has
-//! deleted that offset. Records of a log that began again are newer, so these would have expired too.
+//! **Invariant:** a copy is deleted only if the one that the table names has its last batch, and
+//! therefore the same history, or starts after that batch.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use millrace_model::{FrameHeader, LogId, Offset};
-use millrace_storage::read_only::{base_of_segment, start_of_log};
-use millrace_storage::{LOGS_DIR, START_FILE, find_frame_headers, log_id};
+use millrace_storage::read_only::{LogStarts, base_of_segment};
+use millrace_storage::{
+    JournaledLog, LOGS_DIR, START_FILE, find_frame_header, find_frame_headers, log_id,
+};
 
 use super::error::{DataDirError, io_error};
 use super::files::sync_directory;
 use super::{DirectorySet, DirectoryState};
 
-/// The first frame of a segment begins within this many bytes.
-const HEAD_LEN: u64 = 64 << 10;
-
 /// The subdirectory of a data directory for copies that cannot be compared.
 const SET_ASIDE_DIR: &str = "set-aside";
 
-/// The logs in a directory's journals, each with its frame at offset 0 if they have that.
-pub type JournalLogs = BTreeMap<LogId, Option<FrameHeader>>;
+/// The logs in a directory's journals.
+pub type JournalLogs = BTreeMap<LogId, JournaledLog>;
 
 /// What happens to a folder in another directory than the one that the table names.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Disposal {
+enum Disposal {
     Delete,
-    /// Compaction or eviction has removed the batch that would show whether it is the same log.
+    /// The recorded log has compacted, evicted or replaced the last batch of the copy.
     SetAside,
 }
 
@@ -52,7 +51,7 @@ impl DirectorySet {
     ) -> Result<BTreeSet<LogId>, DataDirError> {
         let (mut unproven, mut listed) = (BTreeSet::new(), BTreeMap::new());
         for (directory, logs) in self.all().iter().zip(journals) {
-            for (&log, first) in logs {
+            for (&log, journaled) in logs {
                 let Some(index) = self.directory_of(log) else {
                     self.assign(log, directory.index);
                     continue;
@@ -60,15 +59,17 @@ impl DirectorySet {
                 if index == directory.index || !is_readable(directory) {
                     continue;
                 }
+                // Without their earlier records, these are the remains of a log that has moved.
+                let is_copy = journaled.has_first_batch || folder(&directory.path, log).exists();
+                let Some(last) = journaled.last.filter(|_| is_copy) else {
+                    continue;
+                };
                 let index = usize::from(index.0);
                 let recorded = &self.all()[index];
                 if !is_readable(recorded) {
-                    if first.is_some() || folder(&directory.path, log).exists() {
-                        unproven.insert(log.parent());
-                    }
+                    unproven.insert(log.parent());
                     continue;
                 }
-                let Some(first) = first else { continue };
                 let partitions = match listed.entry(index) {
                     Entry::Occupied(entry) => entry.into_mut(),
                     Entry::Vacant(entry) => {
@@ -77,14 +78,7 @@ impl DirectorySet {
                 };
                 if !partitions.contains(&log.parent()) {
                     self.assign(log, directory.index);
-                    continue;
-                }
-                let journaled = journals[index].get(&log).copied().flatten();
-                let is_superseded = match journaled {
-                    Some(current) => is_same(first, &current),
-                    None => supersedes(&recorded.path, log, first),
-                };
-                if !is_superseded {
+                } else if !supersedes(&recorded.path, log, &last) {
                     unproven.insert(log.parent());
                 }
             }
@@ -92,12 +86,13 @@ impl DirectorySet {
         Ok(unproven)
     }
 
-    /// Compares and removes the folders of `partitions` outside their recorded directories, except
-    /// where that directory is offline. This call blocks.
+    /// Compares and removes the folders outside their recorded directories, except where that
+    /// directory is offline: those found at startup, and those that were `drained`. This call blocks.
     ///
     /// # Errors
-    /// A folder has other or later records than the recorded one, or cannot be listed or removed.
-    pub fn dispose_of_copies(&self, partitions: &BTreeSet<LogId>) -> Result<(), DataDirError> {
+    /// A folder has other or later records than the recorded one, or cannot be listed.
+    pub fn dispose_of_copies(&self, drained: &BTreeSet<LogId>) -> Result<(), DataDirError> {
+        let partitions = drained | &self.with_copies;
         let directories = self.all().iter().filter(|_| !partitions.is_empty());
         for other in directories.filter(|it| is_readable(it)) {
             let logs = list_logs(&other.path)?.into_iter().flatten();
@@ -105,7 +100,11 @@ impl DirectorySet {
                 let index = self.directory_of(log).unwrap_or(other.index);
                 let recorded = &self.all()[usize::from(index.0)];
                 if index != other.index && is_readable(recorded) {
-                    compare(&other.path, &recorded.path, log)?.apply(&other.path, log)?;
+                    let disposal = compare(&other.path, &recorded.path, log, self.has_peers)?;
+                    if let Err(error) = disposal.apply(&other.path, log) {
+                        other.fail(error.to_string());
+                        break;
+                    }
                 }
             }
         }
@@ -115,7 +114,7 @@ impl DirectorySet {
 
 impl Disposal {
     /// Takes the folder of `log` out of the logs of `directory`, durably.
-    pub(super) fn apply(self, directory: &Path, log: LogId) -> Result<(), DataDirError> {
+    fn apply(self, directory: &Path, log: LogId) -> Result<(), DataDirError> {
         let copy = folder(directory, log);
         match self {
             Self::Delete => {
@@ -132,7 +131,7 @@ impl Disposal {
                 let path = parent.join(log.to_string());
                 fs::rename(&copy, &path).map_err(io_error("rename", &copy))?;
                 sync_directory(&parent)?;
-                millrace_log::warn!(path = %path.display(), "a copy of a log is set aside, because it cannot be compared with the one in use; if the partition was only moved, delete it");
+                millrace_log::warn!(path = %path.display(), "a copy of a log is set aside, because the one in use does not have its last batch; if the partition was only moved, delete it");
             }
         }
         sync_directory(&directory.join(LOGS_DIR))
@@ -170,33 +169,50 @@ pub(super) fn list_logs(directory: &Path) -> Result<Option<Vec<LogId>>, DataDirE
 }
 
 /// Compares a folder with the one that the table names, and rejects one with later or other records.
-pub(super) fn compare(other: &Path, recorded: &Path, log: LogId) -> Result<Disposal, DataDirError> {
+fn compare(
+    other: &Path,
+    recorded: &Path,
+    log: LogId,
+    has_peers: bool,
+) -> Result<Disposal, DataDirError> {
+    let Some(last) = last_frame(other, log) else {
+        return Ok(Disposal::Delete);
+    };
+    if supersedes(recorded, log, &last) {
+        return Ok(Disposal::Delete);
+    }
     let base = first_base(other, log);
-    let (first, end) = (first_frame(other, log, base), end_offset(other, log));
-    let both = first.zip(first_frame(recorded, log, base));
-    if both.is_some_and(|(first, current)| differ(&first, &current)) {
+    let both = frame_at(other, log, base).zip(frame_at(recorded, log, base));
+    // Only a follower replaces its last batches, when it truncates.
+    let is_replaced = !has_peers
+        && frame_at(recorded, log, last.base_offset).is_some_and(|it| differ(&last, &it));
+    if is_replaced || both.is_some_and(|(first, current)| differ(&first, &current)) {
         return Err(conflict(other, "other", recorded, log));
     }
-    if end > end_offset(recorded, log) {
-        return Err(conflict(other, "later", recorded, log));
-    }
-    match end == base || first.is_some_and(|first| supersedes(recorded, log, &first)) {
-        true => Ok(Disposal::Delete),
+    let local_start = starts(recorded, log).map_or(first_base(recorded, log), |it| it.local);
+    let end = last_frame(recorded, log).map_or(local_start, |it| it.next_offset());
+    match last.next_offset() > end.max(last_base(recorded, log)) {
+        true => Err(conflict(other, "later", recorded, log)),
         false => Ok(Disposal::SetAside),
     }
 }
 
-/// Returns whether the folder in `recorded` has the batch `first`, or has deleted its offset.
-fn supersedes(recorded: &Path, log: LogId, first: &FrameHeader) -> bool {
-    if first_frame(recorded, log, first.base_offset).is_some_and(|it| is_same(first, &it)) {
-        return true;
+/// Returns whether the folder in `recorded` has the batch `last`, or starts after it.
+fn supersedes(recorded: &Path, log: LogId, last: &FrameHeader) -> bool {
+    starts(recorded, log).is_some_and(|it| it.log >= last.next_offset())
+        || frame_at(recorded, log, last.base_offset).is_some_and(|it| is_same(last, &it))
+}
+
+/// Returns `None` if the log-start file cannot be read.
+fn starts(directory: &Path, log: LogId) -> Option<LogStarts> {
+    let base = first_base(directory, log);
+    match fs::read(folder(directory, log).join(START_FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Some(LogStarts {
+            log: base,
+            local: base,
+        }),
+        file => LogStarts::decode(&file.ok()?, log, base),
     }
-    let base = first_base(recorded, log);
-    let start = match fs::read(folder(recorded, log).join(START_FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Some(base),
-        file => file.ok().and_then(|file| start_of_log(&file, log, base)),
-    };
-    start.is_some_and(|start| start > first.base_offset)
 }
 
 fn is_same(a: &FrameHeader, b: &FrameHeader) -> bool {
@@ -207,7 +223,8 @@ fn is_same(a: &FrameHeader, b: &FrameHeader) -> bool {
 /// Returns whether two frames are different batches at one offset. Compaction keeps the append time
 /// of a batch, but merges those that it has emptied.
 fn differ(a: &FrameHeader, b: &FrameHeader) -> bool {
-    let is_comparable = a.base_offset == b.base_offset && a.record_count.min(b.record_count) > 0;
+    let overlap = a.base_offset < b.next_offset() && b.base_offset < a.next_offset();
+    let is_comparable = overlap && a.record_count.min(b.record_count) > 0;
     is_comparable && a.append_timestamp != b.append_timestamp
 }
 
@@ -236,23 +253,29 @@ fn first_base(directory: &Path, log: LogId) -> Offset {
     bases.min().unwrap_or(Offset::ZERO)
 }
 
-/// Returns the first frame of the segment that begins at `base`, if it can be read.
-fn first_frame(directory: &Path, log: LogId, base: Offset) -> Option<FrameHeader> {
-    let (_, path) = segments(directory, log).find(|(at, _)| *at == base)?;
-    let (mut head, mut first) = (Vec::new(), None);
-    let file = File::open(path).ok()?;
-    file.take(HEAD_LEN).read_to_end(&mut head).ok()?;
-    let keep = |_, header| first = first.or(Some(header));
-    find_frame_headers(io::Cursor::new(head), log, keep).ok()?;
-    first
+fn last_base(directory: &Path, log: LogId) -> Offset {
+    let bases = segments(directory, log).map(|(base, _)| base);
+    bases.max().unwrap_or(Offset::ZERO)
 }
 
-/// Returns the end offset of what can be read of a log's last segment.
-fn end_offset(directory: &Path, log: LogId) -> Offset {
-    let Some((mut end, path)) = segments(directory, log).max() else {
-        return Offset::ZERO;
-    };
-    let extend = |_, header: FrameHeader| end = end.max(header.next_offset());
-    let _ = File::open(path).and_then(|file| find_frame_headers(file, log, extend));
-    end
+/// Returns the first frame that ends after `offset` in the segment of that offset, if it can be read.
+fn frame_at(directory: &Path, log: LogId, offset: Offset) -> Option<FrameHeader> {
+    let earlier = segments(directory, log).filter(|(base, _)| *base <= offset);
+    let file = File::open(earlier.max()?.1).ok()?;
+    find_frame_header(file, log, |_, it| it.next_offset() > offset).ok()?
+}
+
+/// Returns the last frame that can be read. A reused segment file can end with older frames.
+fn last_frame(directory: &Path, log: LogId) -> Option<FrameHeader> {
+    let segments: BTreeMap<Offset, PathBuf> = segments(directory, log).collect();
+    segments.iter().rev().find_map(|(base, path)| {
+        let mut last: Option<FrameHeader> = None;
+        let keep = |_, header: FrameHeader| {
+            if header.next_offset() > last.map_or(*base, |it| it.next_offset()) {
+                last = Some(header);
+            }
+        };
+        let _ = File::open(path).and_then(|file| find_frame_headers(file, log, keep));
+        last
+    })
 }

@@ -19,7 +19,7 @@ use millrace_controller::random_cluster_id;
 use millrace_model::{BrokerId, DirectoryId, LogId};
 use millrace_storage::{LOGS_DIR, MOVING_SUFFIX};
 
-use super::copies::{Disposal, compare, list_logs};
+use super::copies::list_logs;
 use super::error::{DataDirError, io_error};
 use super::files::{lock, remove_unfinished_journals, sync_directory};
 use super::layout::LAYOUT_WITH_DIRECTORIES;
@@ -134,7 +134,7 @@ impl<'a> Discovery<'a> {
         meta: &mut Meta,
         locks: &mut Vec<File>,
     ) -> Result<DirectorySet, DataDirError> {
-        let stale = self.record_logs()?;
+        let with_copies = self.record_logs()?;
         let (id, path) = (self.online[0].id, self.online[0].path.clone());
         if meta.id.is_none() {
             // The table precedes the ID, because an ID without a table means that it was lost.
@@ -162,18 +162,15 @@ impl<'a> Discovery<'a> {
         }
         self.record_directories()?;
         let states = self.states();
-        for (index, log, disposal) in stale {
-            if let Err(error) = disposal.apply(&states[index].path, log) {
-                states[index].fail(error.to_string());
-            }
-        }
         for state in states.iter().filter(|it| it.failure().is_none()) {
             if let Err(error) = remove_partial_copies(&state.path.join(LOGS_DIR)) {
                 state.fail(error.to_string());
             }
         }
         locks.extend(self.online.into_iter().filter_map(|it| it.lock));
-        Ok(DirectorySet::new(states, &self.table))
+        let mut set = DirectorySet::new(states, &self.table);
+        (set.with_copies, set.has_peers) = (with_copies, self.settings.has_peers);
+        Ok(set)
     }
 
     /// Reads each path on its own thread, because a disk may hang.
@@ -295,9 +292,9 @@ impl<'a> Discovery<'a> {
         Ok(())
     }
 
-    /// Adds the logs that were found to the table. Returns the superseded copies, each with the
-    /// index of its directory.
-    fn record_logs(&mut self) -> Result<Vec<(usize, LogId, Disposal)>, DataDirError> {
+    /// Adds the logs that were found to the table. Returns the partitions that have a folder in
+    /// their recorded directory and in another one.
+    fn record_logs(&mut self) -> Result<BTreeSet<LogId>, DataDirError> {
         let mut log_copies: BTreeMap<LogId, Vec<(usize, LogId)>> = BTreeMap::new();
         for (index, directory) in self.online.iter().enumerate() {
             for log in directory.logs.iter().flatten() {
@@ -307,18 +304,14 @@ impl<'a> Discovery<'a> {
                     .push((index, *log));
             }
         }
-        let mut stale = Vec::new();
+        let mut with_copies = BTreeSet::new();
         for (partition, copies) in log_copies {
             let recorded = self.table.partitions.get(&partition).copied();
             let is_recorded =
                 |(index, _): &(usize, LogId)| Some(self.online[*index].id) == recorded;
             if copies.iter().any(is_recorded) {
-                let others = copies.iter().copied().filter(|it| !is_recorded(it));
-                for (index, log) in others {
-                    let current = copies.iter().find(|it| is_recorded(it));
-                    let current = current.expect("the recorded directory has a copy").0;
-                    let (other, current) = (&self.online[index].path, &self.online[current].path);
-                    stale.push((index, log, compare(other, current, log)?));
+                if !copies.iter().all(is_recorded) {
+                    with_copies.insert(partition);
                 }
             } else if recorded.is_none_or(|id| self.is_online(id)) {
                 let directory = &self.online[copies[0].0];
@@ -332,7 +325,7 @@ impl<'a> Discovery<'a> {
                 self.table.partitions.insert(partition, directory.id);
             }
         }
-        Ok(stale)
+        Ok(with_copies)
     }
 
     fn format_new(&mut self, first: &Meta) -> Result<(), DataDirError> {

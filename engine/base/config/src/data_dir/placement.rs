@@ -6,7 +6,7 @@
 //! **Invariant:** a log is opened only after its entry is durable. A partition without an entry
 //! therefore has no records on this broker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -28,6 +28,10 @@ pub struct DirectorySet {
     placement: Mutex<Placement>,
     /// Held while the file is written.
     save_lock: Mutex<()>,
+    /// The partitions that had folders in several directories at startup.
+    pub(super) with_copies: BTreeSet<LogId>,
+    /// Whether the broker can be a follower.
+    pub(super) has_peers: bool,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +88,8 @@ impl DirectorySet {
             directories: directories.into_iter().map(Arc::new).collect(),
             placement: Mutex::new(placement),
             save_lock: Mutex::default(),
+            with_copies: BTreeSet::new(),
+            has_peers: false,
         }
     }
 

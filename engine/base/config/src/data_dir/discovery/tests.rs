@@ -1,10 +1,11 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use millrace_model::{
-    BatchBuilder, BatchSpec, ClusterId, FrameHeader, Header, PartitionId, Timestamp, TopicId,
-    frame_for_batch,
+    BatchBuilder, BatchSpec, ClusterId, FrameHeader, Header, Offset, PartitionId, Timestamp,
+    TopicId, frame_for_batch,
 };
 use millrace_replication::cluster::NO_LOGS;
+use millrace_storage::JournaledLog;
 
 use super::*;
 use crate::data_dir::meta::{META, META_COPY};
@@ -15,6 +16,7 @@ struct Disks {
     root: tempfile::TempDir,
     ids: Vec<DirectoryId>,
     mounts: Option<MountTable>,
+    has_peers: bool,
 }
 
 fn log(partition: u32) -> LogId {
@@ -26,15 +28,15 @@ fn log(partition: u32) -> LogId {
 
 /// Returns the first frame of partition 1, with this append time.
 fn frame(appended_at: i64) -> Vec<u8> {
-    frame_with(appended_at, 1)
+    frame_with(0, appended_at, 1)
 }
 
 /// Returns a frame that compaction has emptied, and merged with a later one.
 fn emptied_frame() -> Vec<u8> {
-    frame_with(9, 0)
+    frame_with(0, 9, 0)
 }
 
-fn frame_with(appended_at: i64, record_count: u32) -> Vec<u8> {
+fn frame_with(offset: u64, appended_at: i64, record_count: u32) -> Vec<u8> {
     let (mut builder, headers) = (BatchBuilder::new(), [] as [Header<'_>; 0]);
     builder
         .append(None, Some(b"value"), headers, Timestamp(0))
@@ -46,6 +48,7 @@ fn frame_with(appended_at: i64, record_count: u32) -> Vec<u8> {
     );
     let mut header = FrameHeader::parse(&frame, seed).unwrap();
     (header.append_timestamp, header.record_count) = (Timestamp(appended_at), record_count);
+    header.base_offset = Offset(offset);
     let sealed = header.seal(seed);
     frame[..sealed.len()].copy_from_slice(&sealed);
     frame
@@ -66,6 +69,7 @@ impl Disks {
             root: tempfile::tempdir().unwrap(),
             ids: Vec::new(),
             mounts: None,
+            has_peers: true,
         };
         drop(disks.open("a", &[]).unwrap());
         disks.create("a", 0);
@@ -101,15 +105,17 @@ impl Disks {
             log_dirs,
             lost,
             timeout: Duration::from_secs(300),
-            has_peers: true,
+            has_peers: self.has_peers,
             mounts: self.mounts.as_ref(),
         };
-        DataDir::open_all(
+        let opened = DataDir::open_all(
             &log_dirs[0],
             BrokerId(1),
             Some(ClusterId([1; 16])),
             &settings,
-        )
+        )?;
+        opened.directories().dispose_of_copies(&BTreeSet::new())?;
+        Ok(opened)
     }
 
     fn assert_rejected(&self, names: &str, lost: &[DirectoryId], part: &str) {
@@ -308,17 +314,45 @@ fn a_copy_that_cannot_be_compared_is_set_aside() {
 }
 
 #[test]
+fn a_copy_that_diverges_after_its_first_batch_is_not_removed() {
+    // The append time of the second batch in the recorded directory, and the base of its segment.
+    for (appended_at, base, is_kept) in [(2, 0, false), (3, 0, true), (2, 1, false), (3, 1, true)] {
+        let mut disks = Disks::new();
+        let segment = |name, base: usize| disks.create(name, 1).join(format!("{base:020}.log"));
+        let frames = |at| [frame(1), frame_with(1, at, 1), frame_with(2, 4, 1)];
+        fs::write(segment("a", 0), frames(2)[..2].concat()).unwrap();
+        fs::write(segment("b", base), frames(appended_at)[base..].concat()).unwrap();
+        if is_kept {
+            disks.has_peers = false;
+            disks.assert_rejected("a b", &[], "has other records");
+            disks.has_peers = true;
+        }
+        drop(disks.open("a b", &[]).unwrap());
+        assert_eq!(disks.path("a/set-aside").exists(), is_kept);
+        assert!(!disks.path(&format!("a/logs/{}", log(1))).exists());
+    }
+}
+
+fn journal(appended_at: i64, has_first_batch: bool) -> JournalLogs {
+    let last = FrameHeader::parse(&frame(appended_at), log(1).checksum_seed()).ok();
+    let journaled = JournaledLog {
+        has_first_batch,
+        last,
+    };
+    JournalLogs::from([(log(1), journaled)])
+}
+
+#[test]
 fn journaled_records_stay_while_the_recorded_directory_is_offline() {
-    let first = FrameHeader::parse(&frame(1), log(1).checksum_seed()).ok();
-    for (first, has_folder) in [(None, false), (first, false), (None, true), (first, true)] {
+    for (is_whole, has_folder) in [(false, false), (true, false), (false, true), (true, true)] {
         let disks = Disks::new();
         let folder = has_folder.then(|| disks.create("a", 1));
         disks.unmount("b");
         let opened = disks.open("a b", &[]).unwrap();
         let set = opened.directories();
-        let journals = [JournalLogs::from([(log(1), first)]), JournalLogs::new()];
+        let journals = [journal(1, is_whole), JournalLogs::new()];
         let unproven = set.place_journal_logs(&journals).unwrap();
-        assert_eq!(unproven.contains(&log(1)), first.is_some() || has_folder);
+        assert_eq!(unproven.contains(&log(1)), is_whole || has_folder);
         set.dispose_of_copies(&unproven).unwrap();
         assert!(folder.is_none_or(|it| it.exists()));
         assert_eq!(set.directory_of(log(1)), Some(DirectoryIndex(1)));
@@ -327,15 +361,13 @@ fn journaled_records_stay_while_the_recorded_directory_is_offline() {
 
 #[test]
 fn journaled_records_yield_only_to_their_successor() {
-    let header = |at| FrameHeader::parse(&frame(at), log(1).checksum_seed()).ok();
-    let journal = |first| JournalLogs::from_iter(Option::map(first, |at| (log(1), header(at))));
+    let runs = |at: Option<i64>| at.map(|at| journal(at, true)).unwrap_or_default();
     // The segment and the journal of `b`, which the table names, and the expected directory.
     let cases = [
         (None, None, Some(0)),
         (Some((0, frame(1))), None, Some(1)),
         (Some((7, Vec::new())), None, Some(1)),
-        (None, Some(1), Some(1)),
-        (Some((0, Vec::new())), Some(1), Some(1)),
+        (None, Some(1), None),
         (Some((0, frame(2))), None, None),
         (Some((0, Vec::new())), None, None),
         (Some((0, emptied_frame())), None, None),
@@ -351,7 +383,7 @@ fn journaled_records_yield_only_to_their_successor() {
         .unwrap();
         let opened = disks.open("a b", &[]).unwrap();
         let set = opened.directories();
-        let unproven = set.place_journal_logs(&[journal(Some(1)), journal(journaled)]);
+        let unproven = set.place_journal_logs(&[runs(Some(1)), runs(journaled)]);
         let directory = set.directory_of(log(1)).map(|it| it.0);
         let is_drained = unproven.unwrap().contains(&log(1));
         assert_eq!(directory.filter(|_| !is_drained), expected, "case {case}");
