@@ -32,7 +32,8 @@ pub type JournalLogs = BTreeMap<LogId, JournaledLog>;
 #[derive(Clone, Copy, Debug)]
 enum Disposal {
     Delete,
-    /// The recorded log has compacted, evicted or replaced the last batch of the copy.
+    /// The recorded log has compacted, evicted or replaced the last batch of the copy, or the copy
+    /// cannot be read.
     SetAside,
 }
 
@@ -131,7 +132,7 @@ impl Disposal {
                 let path = parent.join(log.to_string());
                 fs::rename(&copy, &path).map_err(io_error("rename", &copy))?;
                 sync_directory(&parent)?;
-                millrace_log::warn!(path = %path.display(), "a copy of a log is set aside, because the one in use does not have its last batch; if the partition was only moved, delete it");
+                millrace_log::warn!(path = %path.display(), "a copy of a log is set aside, because the one in use is not known to have its last batch; if the partition was only moved, delete it");
             }
         }
         sync_directory(&directory.join(LOGS_DIR))
@@ -175,8 +176,10 @@ fn compare(
     log: LogId,
     has_peers: bool,
 ) -> Result<Disposal, DataDirError> {
-    let Some(last) = last_frame(other, log) else {
-        return Ok(Disposal::Delete);
+    let last = match last_frame(other, log) {
+        Ok(Some(last)) => last,
+        Ok(None) => return Ok(Disposal::Delete),
+        Err(_) => return Ok(Disposal::SetAside),
     };
     if supersedes(recorded, log, &last) {
         return Ok(Disposal::Delete);
@@ -190,7 +193,8 @@ fn compare(
         return Err(conflict(other, "other", recorded, log));
     }
     let local_start = starts(recorded, log).map_or(first_base(recorded, log), |it| it.local);
-    let end = last_frame(recorded, log).map_or(local_start, |it| it.next_offset());
+    let end = last_frame(recorded, log).ok().flatten();
+    let end = end.map_or(local_start, |it| it.next_offset());
     match last.next_offset() > end.max(last_base(recorded, log)) {
         true => Err(conflict(other, "later", recorded, log)),
         false => Ok(Disposal::SetAside),
@@ -265,17 +269,22 @@ fn frame_at(directory: &Path, log: LogId, offset: Offset) -> Option<FrameHeader>
     find_frame_header(file, log, |_, it| it.next_offset() > offset).ok()?
 }
 
-/// Returns the last frame that can be read. A reused segment file can end with older frames.
-fn last_frame(directory: &Path, log: LogId) -> Option<FrameHeader> {
+/// Returns the last valid frame. A reused segment file can end with older frames.
+fn last_frame(directory: &Path, log: LogId) -> io::Result<Option<FrameHeader>> {
+    // `segments` omits what it cannot list.
+    fs::read_dir(folder(directory, log))?.try_for_each(|entry| entry.map(drop))?;
     let segments: BTreeMap<Offset, PathBuf> = segments(directory, log).collect();
-    segments.iter().rev().find_map(|(base, path)| {
+    for (base, path) in segments.iter().rev() {
         let mut last: Option<FrameHeader> = None;
         let keep = |_, header: FrameHeader| {
             if header.next_offset() > last.map_or(*base, |it| it.next_offset()) {
                 last = Some(header);
             }
         };
-        let _ = File::open(path).and_then(|file| find_frame_headers(file, log, keep));
-        last
-    })
+        find_frame_headers(File::open(path)?, log, keep)?;
+        if last.is_some() {
+            return Ok(last);
+        }
+    }
+    Ok(None)
 }

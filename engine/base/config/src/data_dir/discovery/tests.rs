@@ -314,6 +314,17 @@ fn a_copy_that_cannot_be_compared_is_set_aside() {
 }
 
 #[test]
+fn a_copy_with_an_unreadable_segment_is_set_aside() {
+    let disks = Disks::new();
+    let segment = |name, base: u64| disks.create(name, 1).join(format!("{base:020}.log"));
+    fs::write(segment("a", 0), frame(1)).unwrap();
+    fs::write(segment("b", 0), frame(1)).unwrap();
+    fs::create_dir(segment("a", 1)).unwrap();
+    drop(disks.open("a b", &[]).unwrap());
+    assert!(disks.path(&format!("a/set-aside/0/{}", log(1))).exists());
+}
+
+#[test]
 fn a_copy_that_diverges_after_its_first_batch_is_not_removed() {
     // The append time of the second batch in the recorded directory, and the base of its segment.
     for (appended_at, base, is_kept) in [(2, 0, false), (3, 0, true), (2, 1, false), (3, 1, true)] {
