@@ -133,7 +133,6 @@ pub(super) struct World {
     pub(super) proposals_to_drop: Cell<u32>,
     /// If set, receives a sender for each proposal, which waits until it is rejected through it.
     pub(super) fake_controller: RefCell<Option<flume::Sender<flume::Sender<ErrorCode>>>>,
-    /// The number of times that a leader sampled the producer load.
     /// The feature level that the replicas see.
     pub(super) level: Rc<Cell<u16>>,
     /// If set, receives the opened streams instead of the brokers.
@@ -240,8 +239,9 @@ impl World {
             settings: ReplicaSettings {
                 min_backoff_ms: 5,
                 max_backoff_ms: 50,
-                max_lag_ms: 300,
-                // Longer than the test timeout, so that no test can rely on it.
+                // Both exceed the test timeout, so that no test relies on them, and a slow host
+                // does not shrink the ISR.
+                max_lag_ms: 60_000,
                 subscribe_timeout_ms: 60_000,
                 catch_up_lag: 100,
                 ..ReplicaSettings::default()
