@@ -136,7 +136,7 @@ pub async fn inspect_journals<D: Disk>(
 /// The offsets at which a log begins.
 #[derive(Clone, Copy, Debug)]
 pub struct LogStarts {
-    /// The log start offset.
+    /// The stored log start offset. Missing segments do not advance it.
     pub log: Offset,
     /// The first offset that is neither deleted nor evicted.
     pub local: Offset,
@@ -148,8 +148,7 @@ impl LogStarts {
     #[must_use]
     pub fn decode(start_file: &[u8], id: LogId, base: Offset) -> Option<Self> {
         let file = StartFile::decode(start_file, id.checksum_seed()).ok()?;
-        let local = file.local_start().max(base);
-        let log = file.tier.map_or(local, |_| file.log_start);
+        let (log, local) = (file.log_start, file.local_start().max(base));
         Some(Self { log, local })
     }
 }

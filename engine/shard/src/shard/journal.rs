@@ -135,11 +135,11 @@ pub async fn drain_others(
             logs = drained.logs,
             recreated = drained.recreated.len(),
             dropped = drained.deleted.len(),
-            "moved the records of a journal for other shards or another release to their logs"
+            "moved the records of a journal to their logs, because of other shards, another release or copies to compare"
         );
         if let Some(log) = drained.recreated.first() {
             let logs = drained.recreated.len();
-            millrace_log::warn!(journal, logs, first = %log, "logs without a folder are recreated from the journal, and removed again if they were deleted or reassigned; unless they were new at a crash, any records that were only in their folders are lost");
+            millrace_log::warn!(journal, logs, first = %log, "logs without a folder are recreated from the journal, and removed again if they were deleted, reassigned or moved; otherwise, unless they were new at a crash, any records that were only in their folders are lost");
         }
         report_foreign_runs(journal, drained.foreign_runs);
         if drained.is_damaged {

@@ -4,12 +4,12 @@
 //! again while the directory of the original was offline.
 //!
 //! **Invariant:** a copy is deleted only if the one that the table names has its last batch, and
-//! therefore the same history, or starts after that batch.
+//! therefore the same history, or has stored a log start offset after that batch.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use millrace_model::{FrameHeader, LogId, Offset};
@@ -32,8 +32,8 @@ pub type JournalLogs = BTreeMap<LogId, JournaledLog>;
 #[derive(Clone, Copy, Debug)]
 enum Disposal {
     Delete,
-    /// The recorded log has compacted, evicted or replaced the last batch of the copy, or the copy
-    /// cannot be read.
+    /// The recorded log has compacted, evicted, truncated or lost the last batch of the copy, or the
+    /// copy cannot be read.
     SetAside,
 }
 
@@ -101,7 +101,14 @@ impl DirectorySet {
                 let index = self.directory_of(log).unwrap_or(other.index);
                 let recorded = &self.all()[usize::from(index.0)];
                 if index != other.index && is_readable(recorded) {
-                    let disposal = compare(&other.path, &recorded.path, log, self.has_peers)?;
+                    // A journal keeps the runs of a log that has left its directory, and a follower
+                    // may since have truncated that log or begun it again.
+                    let may_be_outdated =
+                        self.has_peers && !self.with_copies.contains(&log.parent());
+                    let disposal = match compare(&other.path, &recorded.path, log, self.has_peers) {
+                        Err(_) if may_be_outdated => Disposal::SetAside,
+                        compared => compared?,
+                    };
                     if let Err(error) = disposal.apply(&other.path, log) {
                         other.fail(error.to_string());
                         break;
@@ -178,11 +185,11 @@ fn compare(
 ) -> Result<Disposal, DataDirError> {
     let last = match last_frame(other, log) {
         Ok(Some(last)) => last,
-        Ok(None) => return Ok(Disposal::Delete),
+        Ok(None) => return Ok(disposal_of_remainder(other, log, Offset::ZERO)),
         Err(_) => return Ok(Disposal::SetAside),
     };
     if supersedes(recorded, log, &last) {
-        return Ok(Disposal::Delete);
+        return Ok(disposal_of_remainder(other, log, last.next_offset()));
     }
     let base = first_base(other, log);
     let both = frame_at(other, log, base).zip(frame_at(recorded, log, base));
@@ -201,7 +208,26 @@ fn compare(
     }
 }
 
-/// Returns whether the folder in `recorded` has the batch `last`, or starts after it.
+/// Keeps a copy whose segments from `end` on, which have no valid frame, may be damaged ones.
+fn disposal_of_remainder(other: &Path, log: LogId, end: Offset) -> Disposal {
+    let mut later = segments(other, log).filter(|(base, _)| *base >= end);
+    match later.all(|(_, path)| is_zeroed(&path).unwrap_or(false)) {
+        true => Disposal::Delete,
+        false => Disposal::SetAside,
+    }
+}
+
+fn is_zeroed(path: &Path) -> io::Result<bool> {
+    let (mut file, mut block) = (File::open(path)?, vec![0; 64 << 10]);
+    loop {
+        let len = file.read(&mut block)?;
+        if len == 0 || block[..len].iter().any(|it| *it != 0) {
+            return Ok(len == 0);
+        }
+    }
+}
+
+/// Returns whether the folder in `recorded` has the batch `last`, or has stored a start after it.
 fn supersedes(recorded: &Path, log: LogId, last: &FrameHeader) -> bool {
     starts(recorded, log).is_some_and(|it| it.log >= last.next_offset())
         || frame_at(recorded, log, last.base_offset).is_some_and(|it| is_same(last, &it))
@@ -211,8 +237,9 @@ fn supersedes(recorded: &Path, log: LogId, last: &FrameHeader) -> bool {
 fn starts(directory: &Path, log: LogId) -> Option<LogStarts> {
     let base = first_base(directory, log);
     match fs::read(folder(directory, log).join(START_FILE)) {
+        // The file may be lost, so the first segment does not prove that earlier records were deleted.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Some(LogStarts {
-            log: base,
+            log: Offset::ZERO,
             local: base,
         }),
         file => LogStarts::decode(&file.ok()?, log, base),

@@ -54,6 +54,16 @@ fn frame_with(offset: u64, appended_at: i64, record_count: u32) -> Vec<u8> {
     frame
 }
 
+/// Writes the `log-start` file of a log that has no deleted segments.
+fn store_start(folder: &Path, offset: u64) {
+    let fields = [48, offset, u64::MAX, u64::MAX, 0].map(u64::to_le_bytes);
+    let body = fields.as_flattened();
+    let checksum = crc32c::crc32c_append(log(1).checksum_seed(), body).to_le_bytes();
+    let mut copy = [b"MRS1", &checksum, body].concat();
+    copy.resize(4096, 0);
+    fs::write(folder.join("log-start"), copy.repeat(2)).unwrap();
+}
+
 fn failures(opened: &DataDir) -> Vec<Option<Retirement>> {
     let failed = opened
         .directories()
@@ -302,15 +312,33 @@ fn a_copy_that_cannot_be_compared_is_set_aside() {
         assert_eq!(fs::read(file).unwrap(), frame(1));
     }
 
-    // Retention has deleted that offset.
+    // Without a stored start after that offset, the first segment may be evicted or lost.
+    let recorded = disks.create("b", 1);
     fs::rename(segment("b", 0), segment("b", 7)).unwrap();
     start();
-    assert!(!kept(2).exists());
-
-    // The first segment may have been evicted instead.
-    fs::write(disks.create("b", 1).join("log-start"), "damaged").unwrap();
+    fs::write(recorded.join("log-start"), "damaged").unwrap();
     start();
-    assert!(kept(2).exists());
+    store_start(&recorded, 0);
+    start();
+    assert!(kept(4).exists());
+
+    store_start(&recorded, 7);
+    start();
+    assert!(!kept(5).exists());
+}
+
+#[test]
+fn a_copy_is_set_aside_if_its_last_segment_has_data_but_no_valid_frame() {
+    for (base, byte) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+        let disks = Disks::new();
+        let segment = |name, base: u64| disks.create(name, 1).join(format!("{base:020}.log"));
+        fs::write(segment("a", 0), frame(1)).unwrap();
+        fs::write(segment("b", 0), frame(1)).unwrap();
+        fs::write(segment("a", base), [&[0; 1 << 17][..], &[byte]].concat()).unwrap();
+        drop(disks.open("a b", &[]).unwrap());
+        assert_eq!(disks.path("a/set-aside").exists(), byte != 0);
+        assert!(!disks.path(&format!("a/logs/{}", log(1))).exists());
+    }
 }
 
 #[test]
@@ -341,6 +369,24 @@ fn a_copy_that_diverges_after_its_first_batch_is_not_removed() {
         drop(disks.open("a b", &[]).unwrap());
         assert_eq!(disks.path("a/set-aside").exists(), is_kept);
         assert!(!disks.path(&format!("a/logs/{}", log(1))).exists());
+    }
+}
+
+#[test]
+fn journaled_records_that_a_follower_has_truncated_are_set_aside() {
+    // After the move, the follower truncated the batch, and may have replaced it.
+    for (current, has_peers) in [(vec![], true), (frame(2), true), (frame(2), false)] {
+        let mut disks = Disks::new();
+        disks.has_peers = has_peers;
+        let segment = |name| disks.create(name, 1).join("00000000000000000000.log");
+        fs::write(segment("b"), current).unwrap();
+        let opened = disks.open("a b", &[]).unwrap();
+        let set = opened.directories();
+        let unproven = set.place_journal_logs(&[journal(1, true), JournalLogs::new()]);
+        // The journal is drained.
+        fs::write(segment("a"), frame(1)).unwrap();
+        assert_eq!(set.dispose_of_copies(&unproven.unwrap()).is_ok(), has_peers);
+        assert_eq!(disks.path("a/set-aside").exists(), has_peers);
     }
 }
 
@@ -388,7 +434,10 @@ fn journaled_records_yield_only_to_their_successor() {
         let disks = Disks::new();
         let folder = disks.create("b", 1);
         match segment {
-            Some((base, bytes)) => fs::write(folder.join(format!("{base:020}.log")), bytes),
+            Some((base, bytes)) => {
+                store_start(&folder, base);
+                fs::write(folder.join(format!("{base:020}.log")), bytes)
+            }
             None => fs::remove_dir(folder),
         }
         .unwrap();
