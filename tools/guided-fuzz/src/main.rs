@@ -13,7 +13,7 @@ type Body = fn(&[u8]);
 
 /// The bodies of the pure crates. Only `millrace-fuzz` runs the log's bodies, because it adds the
 /// checksums that their inputs need.
-const BODIES: [(&str, Body); 15] = [
+const BODIES: &[(&str, Body)] = &[
     ("kafka::request", millrace_kafka::fuzz::request),
     ("kafka::response", millrace_kafka::fuzz::response),
     ("kafka::sampled", millrace_kafka::fuzz::sampled),
