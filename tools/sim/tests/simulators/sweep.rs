@@ -17,6 +17,8 @@ const BASE: Shape = Shape {
     clients: 1,
     record_len: 4_000,
     journal: "auto",
+    // Little memory keeps the journal files small.
+    memory: "16MiB",
 };
 
 /// The factor by which a cost per unit of work may rise from one size to the next.
@@ -180,6 +182,11 @@ fn costs_by_partition(operation: Operation, partitions: usize, shards: usize) ->
         record_len: 100,
         // Without it, each partition's batch becomes durable at another time.
         journal: "on",
+        // The journal must hold all batches. Logs write directly while it is full.
+        memory: match partitions / shards {
+            ..=1_000 => BASE.memory,
+            _ => "64MiB",
+        },
         ..BASE
     };
     let costs = per_unit(&measure(operation, shape));

@@ -9,7 +9,8 @@ use millrace_engine::simulated::ReplicaView;
 use millrace_kafka::{
     AlterPartitionReassignmentsRequest, Call, ReassignablePartition, ReassignableTopic,
 };
-use millrace_runtime::simulated::{Outcome, ShardId, World, counts};
+use millrace_runtime::simulated::counts::{self, Cost};
+use millrace_runtime::simulated::{Outcome, ShardId, World};
 
 use super::{Measurement, Shape};
 use crate::brokers::client::{Client, Link};
@@ -30,8 +31,8 @@ const STEP: Duration = Duration::from_millis(100);
 /// The longest time in which the work of idle brokers is counted.
 const IDLE_WINDOW: Duration = Duration::from_secs(2);
 
-/// Little memory keeps the journal files small. Leaders stay where they are.
-const SETTINGS: &str = "shard.memory.bytes = \"16MiB\"\nauto.leader.rebalance.enable = false";
+/// Leaders stay where they are.
+const SETTINGS: &str = "auto.leader.rebalance.enable = false";
 
 pub(super) struct Cluster {
     world: World,
@@ -44,7 +45,10 @@ impl Cluster {
     /// Starts brokers with additional settings in TOML.
     pub(super) fn start(brokers: u32, shape: Shape, settings: &str) -> Self {
         let shards = u8::try_from(shape.shards).expect("the shard count is valid");
-        let settings = format!("journal = {:?}\n{SETTINGS}\n{settings}", shape.journal);
+        let (journal, memory) = (shape.journal, shape.memory);
+        let settings = format!(
+            "journal = {journal:?}\nshard.memory.bytes = {memory:?}\n{SETTINGS}\n{settings}"
+        );
         let machines = machines(SEED, brokers, shards, &settings);
         let client = Client::new("sweep", &machines, 1);
         let cluster = Self {
@@ -59,15 +63,17 @@ impl Cluster {
         cluster
     }
 
-    /// Counts the brokers' work for `operation`, less what they do in as much idle time.
+    /// Counts the brokers' work for `operation`, less what they do in as much idle time, and less
+    /// the bytes that fill new journal files, which a broker writes once for all topics.
     pub(super) fn count(&self, units: usize, operation: impl FnOnce(&Self)) -> Measurement {
-        let had_journal = self.has_journal();
         self.wait_until_idle();
-        let started_at = self.world.age();
+        let (started_at, journal_len) = (self.world.age(), self.journal_len());
         counts::start(CLIENT);
         operation(self);
         let (mut counts, duration) = (counts::stop(), self.world.age() - started_at);
-        let has_journal = had_journal || self.has_journal();
+        let has_journal = journal_len + self.journal_len() > 0;
+        let written = &mut counts[Cost::WrittenByte as usize];
+        *written = written.saturating_sub(self.journal_len().saturating_sub(journal_len));
         self.wait_until_idle();
         let idle_time = duration.clamp(STEP, IDLE_WINDOW);
         counts::start(CLIENT);
@@ -84,9 +90,10 @@ impl Cluster {
         }
     }
 
-    fn has_journal(&self) -> bool {
-        let has_files = |it: &Rc<Machine>| !it.disk().files(Path::new("/data/journal")).is_empty();
-        self.machines.iter().any(has_files)
+    /// Returns the total length of the brokers' journal files.
+    fn journal_len(&self) -> u64 {
+        let files = |it: &Rc<Machine>| it.disk().files(Path::new("/data/journal"));
+        self.machines.iter().flat_map(files).map(|it| it.1).sum()
     }
 
     pub(super) fn create_topic(&self, replicas: i16) {

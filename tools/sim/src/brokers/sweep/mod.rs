@@ -42,7 +42,7 @@ pub enum Operation {
     CatchUp,
     /// Batches that move to another broker.
     Reassign,
-    /// Partitions of a cluster that is stopped and started. Each further shard counts as eight.
+    /// Partitions of a cluster that is stopped and started. Each shard beyond two counts as eight.
     Restart,
     /// Batches with the same key.
     Compact,
@@ -73,6 +73,8 @@ pub struct Shape {
     pub record_len: usize,
     /// The value of the setting `journal`.
     pub journal: &'static str,
+    /// The value of the setting `shard.memory.bytes`, which also determines the size of the journal.
+    pub memory: &'static str,
 }
 
 /// The cost of an operation.
@@ -152,7 +154,7 @@ impl Operation {
             }
             Self::Reassign => filled(3, 2, batches).count(units, |it| it.move_followers(batches)),
             Self::Restart => filled(3, 3, batches)
-                .count(partitions + 8 * (shape.shards - 1), |it| {
+                .count(partitions + 8 * shape.shards.saturating_sub(2), |it| {
                     it.restart(batches)
                 }),
             Self::Compact => {
