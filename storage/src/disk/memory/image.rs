@@ -197,6 +197,7 @@ impl Image {
             }
         }
         after.durable.resize(len);
+        after.unreadable.take_if(|it| *it >= len as u64);
         after.readable.clone_from(&after.durable);
         after
     }
