@@ -56,9 +56,15 @@ pub(super) fn check(
     let new = 1 << 30;
     script.produce(new..new + 1);
     // Only an operator can end a transaction whose marker and coordinator state are both lost.
-    let cuts_all_logs =
-        matches!(target, Target::WholeLog | Target::WholeDisk) && damage == Damage::Truncated;
-    let may_hang = cuts_all_logs && !intact.contains(&(cluster.end - 1));
+    let loses_coordinator_state = match damage {
+        Damage::Truncated => matches!(
+            target,
+            Target::WholeLog | Target::WholeDisk | Target::AllMetadata
+        ),
+        Damage::Older => target == Target::ActiveSegment,
+        _ => false,
+    };
+    let may_hang = loses_coordinator_state && !intact.contains(&(cluster.end - 1));
     let mut served = BTreeSet::new();
     script.until("the new record is served", || {
         script.advance(Duration::from_secs(1));
