@@ -24,9 +24,14 @@ const PLAN: JournalPlan = JournalPlan {
 };
 
 pub(crate) fn open_journal(machine: &Machine) {
+    assert!(try_open_journal(machine));
+}
+
+/// Opens the journal, and returns whether it is intact.
+pub(crate) fn try_open_journal(machine: &Machine) -> bool {
     let storage = machine.storage.clone();
     let report = machine.run(async move { storage.open_journal(0, &PLAN).await });
-    assert!(!report.unwrap().is_damaged);
+    !report.unwrap().is_damaged
 }
 
 /// A log that uses a journal.

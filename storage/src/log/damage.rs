@@ -40,9 +40,7 @@ impl<'a, D: Disk> Repair<'a, D> {
         let draining = DrainRequest::new(self.log);
         // A latched log is reported below.
         let _ = self.log.confirm_last_write().await;
-        if self.log.preserve_gap().await? {
-            self.log.state_mut().health.on_gap_preserved();
-        }
+        self.preserve_gap().await?;
         let _guards = self.log.lock_files().await;
         self.begin_repair(|end| end).await?;
         drop(draining);
@@ -70,13 +68,33 @@ impl<'a, D: Disk> Repair<'a, D> {
         suspects: &[Offset],
         source: Option<&dyn ReplicaSource>,
     ) -> Result<Vec<LostRange>, ChangeError> {
+        let previously_lost = self.log.lost();
+        // A gap before the journal's records appears only when the damage before it is gone. It is
+        // then written to the files, so that the source is asked for it too.
+        let keeps_journal_gap = source.is_some() && self.log.is_partly_recovered();
+        if self.skip(suspects, source, keeps_journal_gap).await? {
+            self.preserve_gap().await?;
+            self.skip(&[], source, false).await?;
+        }
+        let mut lost = self.log.lost();
+        lost.retain(|lost| !previously_lost.contains(lost));
+        Ok(lost)
+    }
+
+    /// Copies what `source` has of the damaged segments, and skips the rest. Returns whether the log
+    /// has stopped at a gap before its records in the journal.
+    async fn skip(
+        &self,
+        suspects: &[Offset],
+        source: Option<&dyn ReplicaSource>,
+        keeps_journal_gap: bool,
+    ) -> Result<bool, ChangeError> {
         self.log.check_readable().await?;
         let draining = DrainRequest::new(self.log);
         // Otherwise, damage to the last write would look like a torn write. A latched log is
         // reported below.
         let _ = self.log.confirm_last_write().await;
         let _guards = self.log.lock_files().await;
-        let previously_lost = self.log.lost();
         let suspects = {
             let state = self.log.state();
             let mut all = state.damage.suspects().to_vec();
@@ -98,16 +116,20 @@ impl<'a, D: Disk> Repair<'a, D> {
             if rebuilt.is_err() || source.has_temporary_failure() {
                 self.load_rebuilt(&copied).await?;
                 rebuilt?;
-                return Ok(Vec::new());
+                return Ok(false);
             }
         }
         let repair_plan = RepairPlan {
             suspects,
+            keeps_journal_gap,
             ..RepairPlan::default()
         };
         let known_end = self.log.durable_end();
         let mut result = self.log.rerun_recovery(Some(repair_plan)).await;
         drop(prealloc_guard);
+        if result.is_ok() && self.log.state().health.has_gap() {
+            return Ok(true);
+        }
         if result.is_ok() && !self.log.is_latched() && self.log.accepted_end() < known_end {
             // To recovery, an active segment that was cut short looks like a torn write.
             let end = self.log.accepted_end();
@@ -125,10 +147,15 @@ impl<'a, D: Disk> Repair<'a, D> {
             self.log.state_mut().health.begin_truncation(end);
             result = Generations::new(self.log).begin_next_generation().await;
         }
-        self.end_repair(result)?;
-        let mut lost = self.log.lost();
-        lost.retain(|lost| !previously_lost.contains(lost));
-        Ok(lost)
+        self.end_repair(result).map(|()| false)
+    }
+
+    /// Makes a gap before the journal's records a damaged range of the last segment.
+    async fn preserve_gap(&self) -> Result<(), DiskError> {
+        if self.log.preserve_gap().await? {
+            self.log.state_mut().health.on_gap_preserved();
+        }
+        Ok(())
     }
 
     #[boxed]

@@ -104,7 +104,8 @@ impl<D: Disk> Log<D> {
         let shared = &self.shared;
         shared.storage.files.close_log(shared.number.get());
         let (now, is_tiered) = (shared.state.borrow().clock, self.settings().tiers());
-        let (is_repairing, dir) = (repair_plan.is_some(), shared.dir.as_path());
+        let should_skip_gaps = repair_plan.as_ref().is_some_and(|it| !it.keeps_journal_gap);
+        let dir = shared.dir.as_path();
         let recovered = recover(
             &shared.storage,
             (shared.id, dir),
@@ -138,7 +139,7 @@ impl<D: Disk> Log<D> {
             let end = state.appender.accepted().offset;
             state.health.begin_truncation(end);
         }
-        let replayed = JournalReplay::new(self).replay(is_repairing).await;
+        let replayed = JournalReplay::new(self).replay(should_skip_gaps).await;
         self.end_truncation();
         replayed
     }

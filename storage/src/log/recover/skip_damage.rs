@@ -34,6 +34,8 @@ pub(crate) struct RepairPlan {
     pub(crate) suspects: Vec<Offset>,
     /// The end offsets of those segments, from their trailers.
     pub(crate) ends: BTreeMap<Offset, Offset>,
+    /// Whether missing records before those in the journal still latch the log.
+    pub(crate) keeps_journal_gap: bool,
 }
 
 impl<D: Disk> Recovery<'_, D> {

@@ -211,3 +211,15 @@ fn a_leader_whose_segments_are_all_empty_skips_none_of_them() {
     };
     run(3247, cell);
 }
+
+#[test]
+fn a_leader_copies_its_empty_last_segment_before_it_replays_the_journal() {
+    let cell = Cell {
+        target: Target::WholeLog,
+        damage: Damage::Emptied,
+        stop: Stop::AllKilled,
+        victims: Victims::Replica(3),
+        topic: Topic::Delayed,
+    };
+    run(3287, cell);
+}
