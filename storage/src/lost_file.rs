@@ -37,6 +37,15 @@ pub struct LostRange {
     pub skipped_at: Timestamp,
 }
 
+impl LostRange {
+    /// Returns the parts of this range outside the offsets `from..to`.
+    pub(crate) fn without(self, from: Offset, to: Offset) -> impl Iterator<Item = Self> {
+        let (mut before, mut after) = (self, self);
+        (before.to, after.from) = (self.to.min(from), self.from.max(to));
+        [before, after].into_iter().filter(|it| it.from < it.to)
+    }
+}
+
 /// Encodes the whole file.
 pub(crate) fn encode(lost: &[LostRange], seed: u32) -> Vec<u8> {
     let len = HEAD_LEN + lost.len() * ENTRY_LEN;

@@ -3,6 +3,7 @@
 use crate::support;
 
 mod checkpoints;
+mod hidden_gaps;
 mod misplaced;
 mod rebuilding;
 mod tails;

@@ -69,12 +69,14 @@ impl<'a, D: Disk> Repair<'a, D> {
         source: Option<&dyn ReplicaSource>,
     ) -> Result<Vec<LostRange>, ChangeError> {
         let previously_lost = self.log.lost();
-        // A gap before the journal's records appears only when the damage before it is gone. It is
-        // then written to the files, so that the source is asked for it too.
-        let keeps_journal_gap = source.is_some() && self.log.is_partly_recovered();
-        if self.skip(suspects, source, keeps_journal_gap).await? {
+        // The checkpoint and the journal reveal missing records only when the damage before them is
+        // gone. A pass stops at each such gap, so that the next one asks the source for it.
+        let may_find_gaps = source.is_some() && self.log.is_partly_recovered();
+        for keeps_missing_end in [may_find_gaps, may_find_gaps, false] {
+            if !self.skip(suspects, source, keeps_missing_end).await? {
+                break;
+            }
             self.preserve_gap().await?;
-            self.skip(&[], source, false).await?;
         }
         let mut lost = self.log.lost();
         lost.retain(|lost| !previously_lost.contains(lost));
@@ -82,12 +84,12 @@ impl<'a, D: Disk> Repair<'a, D> {
     }
 
     /// Copies what `source` has of the damaged segments, and skips the rest. Returns whether the log
-    /// has stopped at a gap before its records in the journal.
+    /// has stopped at further damage, which needs another pass.
     async fn skip(
         &self,
         suspects: &[Offset],
         source: Option<&dyn ReplicaSource>,
-        keeps_journal_gap: bool,
+        keeps_missing_end: bool,
     ) -> Result<bool, ChangeError> {
         self.log.check_readable().await?;
         let draining = DrainRequest::new(self.log);
@@ -121,13 +123,13 @@ impl<'a, D: Disk> Repair<'a, D> {
         }
         let repair_plan = RepairPlan {
             suspects,
-            keeps_journal_gap,
+            keeps_missing_end,
             ..RepairPlan::default()
         };
         let known_end = self.log.durable_end();
         let mut result = self.log.rerun_recovery(Some(repair_plan)).await;
         drop(prealloc_guard);
-        if result.is_ok() && self.log.state().health.has_gap() {
+        if result.is_ok() && keeps_missing_end && self.log.is_partly_recovered() {
             return Ok(true);
         }
         if result.is_ok() && !self.log.is_latched() && self.log.accepted_end() < known_end {

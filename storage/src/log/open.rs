@@ -104,7 +104,7 @@ impl<D: Disk> Log<D> {
         let shared = &self.shared;
         shared.storage.files.close_log(shared.number.get());
         let (now, is_tiered) = (shared.state.borrow().clock, self.settings().tiers());
-        let should_skip_gaps = repair_plan.as_ref().is_some_and(|it| !it.keeps_journal_gap);
+        let should_skip_gaps = repair_plan.as_ref().is_some_and(|it| !it.keeps_missing_end);
         let dir = shared.dir.as_path();
         let recovered = recover(
             &shared.storage,
@@ -171,13 +171,15 @@ impl<D: Disk> Log<D> {
     /// Prepares the log for removal: latches it and waits until no task uses its files. A write in
     /// flight completes.
     pub(crate) async fn retire(&self) -> (GateGuard, GateGuard, GateGuard, GateGuard) {
-        self.latch_permanently("the log has been removed");
+        const REASON: &str = "the log has been removed";
+        self.latch_permanently(REASON);
         let guards = (
             self.compaction().exclude().await,
             self.shared.device_gate.enter().await,
             self.shared.prealloc_gate.enter().await,
             self.shared.changes_gate.enter().await,
         );
+        self.state_mut().health.on_removed(REASON);
         self.roll_back();
         self.shared
             .storage

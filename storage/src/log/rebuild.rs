@@ -229,8 +229,11 @@ impl<'a, D: Disk> Rebuilder<'a, D> {
         Ok(damaged)
     }
 
+    /// Returns the end that the last file has, or had when a truncation began.
     async fn end_of_last_file(&self, base: Offset) -> Result<Offset, DiskError> {
-        self.salvage.intact_frames(base).await?.log_end().await
+        let end = self.salvage.intact_frames(base).await?.log_end().await?;
+        let target = self.log.state().damage.pending_truncation();
+        Ok(target.map_or(end, |it| it.max(end)))
     }
 
     /// Adds the base and end offsets of the sealed segments that recovery would scan along with the

@@ -72,6 +72,8 @@ struct Recovery<'a, D: Disk> {
     has_checkpoint: bool,
     /// The end of the active segment according to its checkpoint.
     checkpoint_end: Offset,
+    /// Whether the active segment has turned out to end before that.
+    has_missing_end: bool,
     /// The offsets of the [start markers](crate::layout::START_MARKER_SUFFIX).
     start_markers: Vec<Offset>,
     backups: Vec<TruncationBackup>,
@@ -115,6 +117,7 @@ pub(crate) async fn recover<D: Disk>(
         has_lost_file: false,
         has_checkpoint: false,
         checkpoint_end: Offset::ZERO,
+        has_missing_end: false,
         start_markers: Vec::new(),
         backups: Vec::new(),
         pending_backups: Vec::new(),
@@ -138,12 +141,12 @@ pub(crate) async fn recover<D: Disk>(
     let mut files = recovery.close_gaps(files).await?;
     recovery.list_segments(&files);
     let mut state = recovery.replay().await?;
-    let lacks_end = recovery.confirm_missing_end(&state).await?;
+    recovery.has_missing_end = recovery.confirm_missing_end(&state).await?;
     let missing_start = recovery.missing_start(is_tiered);
     if let Some(base) = missing_start {
         files.insert(0, recovery.create_placeholder(base).await?);
     }
-    if lacks_end || missing_start.is_some() {
+    if recovery.has_missing_end || missing_start.is_some() {
         recovery.segments.clear();
         recovery.damage = None;
         recovery.list_segments(&files);
@@ -173,6 +176,7 @@ impl<D: Disk> RecoveredLog<D> {
             generation,
             has_lost_generation: false,
             latch: None,
+            pending_truncation: None,
             lost: Vec::new(),
             set_aside: SetAsideFiles::new(Vec::new(), Vec::new(), None),
             space: Space::of_file(0),
@@ -461,6 +465,7 @@ impl<D: Disk> Recovery<'_, D> {
             generation: self.start.generation,
             // When damage is being skipped, continue without knowing the generation.
             has_lost_generation: self.has_lost_start && self.repair_plan.is_none(),
+            pending_truncation: self.start.truncate_to.filter(|_| self.damage.is_some()),
             latch: self.damage,
             lost: self.lost,
             set_aside: SetAsideFiles::new(self.backups, self.kept, self.invalid_tail),

@@ -3,10 +3,12 @@
 use super::Log;
 use super::copy::{CopyReader, CopyRequest, CopyResult};
 use super::rebuild::{MissingFramePolicy, ReplicaSource, Replicas};
+use super::recover::write_lost_file;
 use super::replace::WRITE_LEN;
 use super::salvage::Salvage;
 use crate::compaction::{RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, File};
+use crate::lost_file::LostRange;
 use crate::segment::Segment;
 use crate::{filler, frames};
 use millrace_model::{EmptyFrame, Frame, FrameHeader, LeaderEpoch, Offset, Timestamp};
@@ -27,6 +29,9 @@ pub(super) struct SegmentBuilder<'a, D: Disk> {
     previous: Option<FrameHeader>,
     copied: u64,
     has_gap: bool,
+    /// The log's lost ranges, without the records that were added. An interrupted skip leaves an
+    /// entry for records that another replica may still supply.
+    lost: Vec<LostRange>,
 }
 
 impl<'a, D: Disk> SegmentBuilder<'a, D> {
@@ -59,6 +64,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             previous: None,
             copied: 0,
             has_gap: false,
+            lost: state.lost.iter().collect(),
         }
     }
 
@@ -103,6 +109,11 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
         let (_, blocks, _) = self.rewriter.finish();
         self.log.storage().write_blocks(&self.file, blocks).await?;
         self.file.sync().await?;
+        if !self.log.state().lost.iter().eq(self.lost.iter().copied()) {
+            let (storage, seed) = (self.log.storage(), self.log.id().checksum_seed());
+            write_lost_file(storage, self.log.dir(), seed, &self.lost).await?;
+            self.log.state_mut().lost.reload(self.lost);
+        }
         Ok(Some((self.base, self.copied)))
     }
 
@@ -281,6 +292,10 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
     async fn add(&mut self, frame: &Frame<'_>) -> Result<(), DiskError> {
         let header = *frame.header();
         self.rewriter.copy(frame, header.delete_horizon);
+        let (from, to) = (header.base_offset, header.next_offset());
+        if header.record_count > 0 && self.lost.iter().any(|it| it.from < to && from < it.to) {
+            self.lost = Vec::from_iter(self.lost.iter().flat_map(|it| it.without(from, to)));
+        }
         (self.next, self.previous) = (header.next_offset(), Some(header));
         match self.rewriter.take(WRITE_LEN) {
             Some(blocks) => self.log.storage().write_blocks(&self.file, blocks).await,

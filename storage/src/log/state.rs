@@ -109,6 +109,8 @@ pub(crate) struct RecoveredLog<D: Disk> {
     pub(crate) generation: u32,
     pub(crate) has_lost_generation: bool,
     pub(crate) latch: Option<Latch>,
+    /// The target of a truncation that damage has kept from completing.
+    pub(crate) pending_truncation: Option<Offset>,
     pub(crate) set_aside: SetAsideFiles,
     pub(crate) lost: Vec<LostRange>,
     pub(crate) space: Space,
@@ -150,7 +152,7 @@ impl<D: Disk> State<D> {
             tiering: Tiering::default(),
             journal: JournalMembership::new(recovered.generation, recovered.has_lost_generation),
             health: Health::new(recovered.latch, needs_repair, now),
-            damage: KnownDamage::default(),
+            damage: KnownDamage::new(recovered.pending_truncation),
             lost: LostRanges::new(recovered.lost, now),
             set_aside: recovered.set_aside,
             cleanup: CleanupLimits::new(now),
@@ -195,7 +197,7 @@ impl<D: Disk> State<D> {
         self.recover_tier(recovered.tier, recovered.declared_start);
         self.journal
             .reload(recovered.generation, recovered.has_lost_generation);
-        self.damage = KnownDamage::default();
+        self.damage = KnownDamage::new(recovered.pending_truncation);
         self.lost.reload(recovered.lost);
         self.space = recovered.space;
         // Recovery has truncated the remains of any failed write.

@@ -12,11 +12,10 @@ use millrace_storage::{
 };
 
 use crate::damage::{MemoryLog, OFFSETS_PER_FRAME, check, magic_position, segments, skip};
-use crate::journal::{after_crash, journal, open_journaled_log, try_open_journal};
-use crate::support::{ID, Machine, append, expected, now, small};
+use crate::support::{ID, Machine, append, now, small};
 
-const FRAMES: u64 = 100;
-const END: u64 = FRAMES * OFFSETS_PER_FRAME;
+pub(super) const FRAMES: u64 = 100;
+pub(super) const END: u64 = FRAMES * OFFSETS_PER_FRAME;
 
 struct Source(MemoryLog);
 
@@ -61,7 +60,7 @@ impl ReplicaSource for FailingSource {
     }
 }
 
-fn filled(seed: u64, epoch: u32) -> (Machine, MemoryLog) {
+pub(super) fn filled(seed: u64, epoch: u32) -> (Machine, MemoryLog) {
     let machine = Machine::new(seed, small());
     let (log, _) = machine.open();
     log.begin_epoch(LeaderEpoch(epoch)).unwrap();
@@ -69,7 +68,7 @@ fn filled(seed: u64, epoch: u32) -> (Machine, MemoryLog) {
     (machine, log)
 }
 
-fn flip(machine: &Machine, segment: usize, frame: usize) {
+pub(super) fn flip(machine: &Machine, segment: usize, frame: usize) {
     let path = &segments(machine)[segment].0;
     machine
         .disk
@@ -86,7 +85,7 @@ fn remove_first_segment(machine: &Machine) {
 }
 
 /// Scrubs and rebuilds the whole log. Returns the bytes copied, or `None` if damage remains.
-async fn repair(log: MemoryLog, source: MemoryLog) -> Option<u64> {
+pub(super) async fn repair(log: MemoryLog, source: MemoryLog) -> Option<u64> {
     let (mut next, mut copied) = (Offset::ZERO, 0);
     loop {
         match log.scrub(next, 128 << 10).await {
@@ -231,62 +230,7 @@ fn a_skip_whose_source_fails_at_any_read_loses_only_what_the_source_lacks() {
     }
 }
 
-#[test]
-fn a_skip_copies_the_gaps_before_the_records_in_the_journal() {
-    let (_other, source_log) = filled(2, 1);
-    for case in 0..16 {
-        let [empties_first, empties_last, has_hole, has_copy] =
-            [1, 2, 4, 8].map(|it| case & it > 0);
-        let machine = Machine::new(case, small());
-        let log = open_journaled_log(&machine);
-        machine.fill(&log, FRAMES - 3);
-        (0..3).for_each(|_| journal(&machine, &log));
-        let machine = after_crash(&machine, case);
-        let (files, mut damaged) = (segments(&machine), Vec::new());
-        let base = |n: usize| match files.get(n) {
-            Some((path, _)) => path.file_stem().unwrap().to_str().unwrap().parse().unwrap(),
-            None => END - 3 * OFFSETS_PER_FRAME,
-        };
-        for (n, is_emptied) in [(0, empties_first), (files.len() - 1, empties_last)] {
-            if is_emptied {
-                damaged.push(base(n)..base(n + 1));
-                let (disk, path) = (machine.disk.clone(), files[n].0.clone());
-                machine.run(async move {
-                    let file = disk.open(&path, OpenMode::Write(Durability::OnSync)).await;
-                    file.unwrap().truncate(0).await.unwrap();
-                });
-            }
-        }
-        if has_hole {
-            // This byte is in the frames of the journal's second write.
-            let file = Path::new("/data/journal/0");
-            machine.disk.flip(file, 3 * 4096 + 300, 1).unwrap();
-            damaged.push(END - 2 * OFFSETS_PER_FRAME..END - OFFSETS_PER_FRAME);
-        }
-        assert_eq!(try_open_journal(&machine), !has_hole);
-        let (log, _) = machine.open();
-        let source = FailingSource {
-            log: source_log.clone(),
-            end: Offset(if has_copy { END } else { 0 }),
-            remaining_reads: i32::MAX.into(),
-        };
-        let skipping = log.clone();
-        let lost = machine.run(async move { skipping.skip_unavailable(&[], Some(&source)).await });
-        let lost = Vec::from_iter(lost.unwrap().iter().map(|it| it.from.0..it.to.0));
-        damaged.retain(|_| !has_copy);
-        assert_eq!(lost, damaged, "case {case}");
-        let mut surviving = expected(0..END);
-        surviving.retain(|(offset, _)| !lost.iter().any(|it| it.contains(offset)));
-        assert!(machine.records(&log, Offset(0)) == surviving, "case {case}");
-        let machine = after_crash(&machine, case);
-        try_open_journal(&machine);
-        let (log, _) = machine.open();
-        assert_eq!(log.latch_reason(), None, "case {case}");
-        assert!(machine.records(&log, Offset(0)) == surviving, "case {case}");
-    }
-}
-
-fn skip_with(
+pub(super) fn skip_with(
     machine: &Machine,
     log: &MemoryLog,
     source: &MemoryLog,

@@ -34,22 +34,21 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Skips the damaged parts of a log that `source` lacks too, and logs the lost offsets.
 #[boxed]
 pub async fn skip_damage(name: &str, log: &PartitionLog, source: Option<&dyn ReplicaSource>) {
-    match log.skip_unavailable(&[], source).await {
-        Ok(lost) => {
-            for lost in lost {
-                millrace_log::error!(
-                    partition = name,
-                    from = lost.from.0,
-                    to = lost.to.0 - 1,
-                    records = lost.to.0 - lost.from.0,
-                    bytes = lost.bytes,
-                    "corrupt records are lost because no other replica has them; the records before and after them are served"
-                );
-            }
-        }
-        Err(error) => {
-            millrace_log::error!(partition = name, %error, "cannot repair a corrupt log; try `millctl log repair`");
-        }
+    let previously_lost = log.lost();
+    let result = log.skip_unavailable(&[], source).await;
+    // A skip that fails may already have given up some records.
+    for lost in log.lost().iter().filter(|it| !previously_lost.contains(it)) {
+        millrace_log::error!(
+            partition = name,
+            from = lost.from.0,
+            to = lost.to.0 - 1,
+            records = lost.to.0 - lost.from.0,
+            bytes = lost.bytes,
+            "corrupt records are lost because no other replica has them; the records before and after them are served"
+        );
+    }
+    if let Err(error) = result {
+        millrace_log::error!(partition = name, %error, "cannot repair a corrupt log; try `millctl log repair`");
     }
 }
 

@@ -80,18 +80,20 @@ impl<'a, D: Disk> Checkpointer<'a, D> {
 impl<D: Disk> Recovery<'_, D> {
     /// Takes the active segment and the state at its end from the checkpoint, if that applies.
     pub(super) async fn resume_checkpoint(&mut self) -> Result<Option<ReplayState>, DiskError> {
-        let is_changing = self.repair_plan.is_some() || self.start.truncate_to.is_some();
-        let active = self.segments.iter().position(|it| !it.is_sealed());
-        let Some(n) = active.filter(|n| n + 1 == self.segments.len()) else {
+        let last = self.segments.len().checked_sub(1);
+        let Some(n) = last.filter(|n| !self.segments[*n].is_sealed()) else {
             return Ok(None);
         };
-        if !self.has_checkpoint || is_changing {
+        if !self.has_checkpoint || self.start.truncate_to.is_some() {
             return Ok(None);
         }
         let Some((segment, state)) = self.read_checkpoint(&self.segments[n]).await else {
             return Ok(None);
         };
         self.checkpoint_end = segment.end;
+        if self.repair_plan.is_some() || !self.segments.range(..n).all(Segment::is_sealed) {
+            return Ok(None);
+        }
         // The last frame must be followed by the header that confirms it, and by nothing else.
         let file = self.open(segment.base, OpenMode::Read).await?;
         let Ok(page) = file

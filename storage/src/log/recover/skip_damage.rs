@@ -34,8 +34,8 @@ pub(crate) struct RepairPlan {
     pub(crate) suspects: Vec<Offset>,
     /// The end offsets of those segments, from their trailers.
     pub(crate) ends: BTreeMap<Offset, Offset>,
-    /// Whether missing records before those in the journal still latch the log.
-    pub(crate) keeps_journal_gap: bool,
+    /// Whether missing records that only the journal or the checkpoint reveals still latch the log.
+    pub(crate) keeps_missing_end: bool,
 }
 
 impl<D: Disk> Recovery<'_, D> {
@@ -115,7 +115,8 @@ impl<D: Disk> Recovery<'_, D> {
         n: usize,
         (epochs, _): &ReplayState,
     ) -> Result<(), DiskError> {
-        if self.repair_plan.is_none() {
+        let is_kept = |it: &RepairPlan| it.keeps_missing_end && self.has_missing_end;
+        if self.repair_plan.as_ref().is_none_or(is_kept) {
             return Ok(());
         }
         let (base, latest) = (self.segments[n].base, epochs.latest().unwrap_or_default());

@@ -13,9 +13,22 @@ pub(crate) struct KnownDamage {
     readable_to: BTreeMap<Offset, u64>,
     /// Maps a damaged segment and an offset to the next intact frame's base offset and position.
     intact_frames: BTreeMap<(Offset, Offset), (Offset, Position)>,
+    /// The target of a truncation that the damage keeps from completing. All below it was durable.
+    pending_truncation: Option<Offset>,
 }
 
 impl KnownDamage {
+    pub(super) fn new(pending_truncation: Option<Offset>) -> Self {
+        Self {
+            pending_truncation,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) const fn pending_truncation(&self) -> Option<Offset> {
+        self.pending_truncation
+    }
+
     /// Returns whether the segment was not a suspect before.
     pub(crate) fn add_suspect(&mut self, base: Offset) -> bool {
         let is_new = !self.suspects.contains(&base);

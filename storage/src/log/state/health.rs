@@ -77,6 +77,11 @@ impl Health {
         was_writable
     }
 
+    /// Replaces any latch of a removed log, so that no repair writes its files again.
+    pub(crate) fn on_removed(&mut self, reason: &str) {
+        (self.latch, self.has_gap) = (Some(Latch::Failed(reason.into())), false);
+    }
+
     pub(crate) fn on_damage(&mut self, latch: Latch) {
         self.latch = Some(latch);
         assert!(
@@ -126,8 +131,10 @@ impl Health {
             Some(latch) => return Err(latch.clone().into()),
             None => {}
         }
-        self.truncation
-            .map_or(Ok(()), |_| Err(AppendError::Truncating))
+        match self.truncation.is_some() || self.has_gap {
+            true => Err(AppendError::Truncating),
+            false => Ok(()),
+        }
     }
 
     pub(crate) const fn latch(&self) -> Option<&Latch> {
@@ -138,8 +145,9 @@ impl Health {
         self.latch.is_some()
     }
 
+    /// Whether the log ends at damage. That also holds while a gap is written without the latch.
     pub(crate) const fn is_damaged(&self) -> bool {
-        matches!(self.latch, Some(Latch::Damaged { .. }))
+        matches!(self.latch, Some(Latch::Damaged { .. })) || self.has_gap
     }
 
     pub(super) const fn has_failed(&self) -> bool {
