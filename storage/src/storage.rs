@@ -71,11 +71,13 @@ pub struct RecoveryReport {
     pub notes: Vec<String>,
 }
 
-/// The number of a log's replicas.
+/// The number of a log's replicas that have its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaCount {
     /// The log is the only replica, so it is never truncated.
     Single,
+    /// There are others, but none is known to have all committed records.
+    LastComplete,
     /// There may be others.
     Unknown,
 }
@@ -316,7 +318,8 @@ impl<D: Disk> Storage<D> {
             .await
     }
 
-    /// Like [`Self::open_log`]. An only replica also replays the journal without its log-start file.
+    /// Like [`Self::open_log`]. A replica that may have the only copy of its records also replays the
+    /// journal if its log-start file [is missing](Self::unidentified_end).
     ///
     /// # Errors
     /// Same as [`Self::open_log`].
@@ -329,7 +332,7 @@ impl<D: Disk> Storage<D> {
         replica_count: ReplicaCount,
     ) -> Result<(Log<D>, RecoveryReport), OpenError> {
         let (log, report) =
-            Log::open(&self.shared, id, settings, epoch, now, replica_count).await?;
+            Log::open(&self.shared, id, settings, epoch, now, Some(replica_count)).await?;
         let mut open = self.shared.open.borrow_mut();
         if open.len().is_power_of_two() {
             // Prune only occasionally, to keep the amortized cost per open constant.

@@ -29,7 +29,7 @@ fn segments(machine: &Machine) -> Vec<(PathBuf, u64)> {
 }
 
 /// Returns the position of the `nth` occurrence of this magic in a file.
-fn magic_position(machine: &Machine, path: &Path, magic: &[u8], nth: usize) -> u64 {
+pub(crate) fn magic_position(machine: &Machine, path: &Path, magic: &[u8], nth: usize) -> u64 {
     let bytes = machine.disk.content(path).unwrap();
     let mut positions = (0..bytes.len())
         .step_by(16)

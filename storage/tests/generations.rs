@@ -37,7 +37,7 @@ fn lose_folder(machine: &Machine) {
     });
 }
 
-fn use_journal(machine: &Machine, log: &Log<MemoryDisk>) {
+pub(crate) fn use_journal(machine: &Machine, log: &Log<MemoryDisk>) {
     let log = log.clone();
     machine.run(async move { log.use_journal().await }).unwrap();
 }
@@ -58,7 +58,7 @@ fn open_in_generation(machine: &Machine, is_recorded: bool) -> Log<MemoryDisk> {
     }
 }
 
-fn open_replica(
+pub(crate) fn open_replica(
     machine: &Machine,
     id: LogId,
     replicas: ReplicaCount,
@@ -320,6 +320,20 @@ fn a_recreated_log_that_loses_its_start_file_adopts_its_own_generation() {
     open_journal(&machine);
     let log = open_replica(&machine, ID, ReplicaCount::Single).unwrap();
     assert_eq!(log.accepted_end(), Offset(10));
+}
+
+#[test]
+fn a_skip_without_the_journal_leaves_its_runs_valid() {
+    for has_recorded_generation in [false, true] {
+        let machine = crashed_with_runs(has_recorded_generation, 3);
+        let segment = folder().join("00000000000000000000.log");
+        machine.disk.flip(&segment, 300, 1).unwrap();
+        let (log, _) = machine.open();
+        let lost = machine.run(async move { log.skip_damage(&[]).await });
+        assert_eq!(lost.unwrap().len(), 1);
+        let (machine, log) = recovered(&machine, 25);
+        assert_eq!(machine.records(&log, Offset(10)), expected(10..50));
+    }
 }
 
 #[test]

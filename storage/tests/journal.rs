@@ -244,7 +244,7 @@ fn a_log_with_an_unknown_generation_is_not_shortened() {
     }
     open_journal(&machine);
     let (log, _) = machine.open();
-    assert!(matches!(log.latch_reason(), Some(Latch::Damaged { .. })));
+    assert_eq!(machine.records(&log, Offset(0)), expected(0..10));
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod history;
 mod journal;
 mod last_block;
 mod log;
+mod lost_generation;
 mod moves;
 mod partial_reads;
 mod producer_state;

@@ -239,9 +239,17 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Whether the log has needed runs from any generation.
-    pub(crate) fn has_needed_runs(&self, id: LogId) -> bool {
-        self.core.queue().pending.has_needed_runs(id)
+    /// Returns the highest generation among the log's needed runs.
+    pub(crate) fn needed_generation(&self, id: LogId) -> Option<u32> {
+        // The search blocks other shards, and a log without an entry has no runs.
+        self.logs.borrow().get(&id)?;
+        self.core.queue().pending.last_generation(id)
+    }
+
+    /// Returns the [generation](Self::needed_generation) and the end of the log's latest runs.
+    pub(crate) fn latest_runs(&self, id: LogId) -> Option<(u32, Offset)> {
+        let generation = self.needed_generation(id)?;
+        Some((generation, self.runs_of(id, generation).last()?.run.next))
     }
 
     /// Returns this shard's logs that have needed runs.
@@ -325,7 +333,7 @@ impl<D: Disk> Journal<D> {
     /// Returns the last generation of a log that has runs and has not been opened yet.
     pub(crate) fn last_generation(&self, id: LogId) -> Option<u32> {
         self.logs.borrow().get(&id).filter(|it| !it.was_opened())?;
-        self.core.queue().pending.last_generation(id)
+        self.needed_generation(id)
     }
 
     /// Returns the runs of a log in `generation`, sorted by offset.

@@ -361,11 +361,6 @@ impl PendingRuns {
         distinct(chunk_runs.map(|(_, run)| run.run.log), count)
     }
 
-    /// Whether the log has needed runs from any generation.
-    pub(super) fn has_needed_runs(&self, id: LogId) -> bool {
-        self.last_generation(id).is_some()
-    }
-
     /// Returns the highest generation among a log's needed runs.
     pub(super) fn last_generation(&self, id: LogId) -> Option<u32> {
         self.candidates(id)

@@ -290,15 +290,7 @@ async fn drain_log<D: Disk>(
     // The topic's settings are irrelevant here, because nothing is produced, rolled by age or
     // deleted.
     let settings = Rc::new(TopicSettings::default());
-    let opened = Log::open(
-        storage,
-        id,
-        settings,
-        LeaderEpoch(0),
-        now,
-        crate::ReplicaCount::Unknown,
-    )
-    .await;
+    let opened = Log::open(storage, id, settings, LeaderEpoch(0), now, None).await;
     let (log, _) = match opened {
         Ok(opened) => opened,
         Err(OpenError::Misplaced(_)) => return Ok(DrainOutcome::Damaged),

@@ -142,9 +142,11 @@ impl<'a, D: Disk> Repair<'a, D> {
             }
             .await;
         }
-        if result.is_ok() && !self.log.is_latched() {
-            // Invalidate the log's runs in any journal, because they do not continue the repaired
-            // log.
+        // A tool repairs the log without its journal, which the broker replays afterwards.
+        let storage = self.log.storage();
+        let knows_journals = storage.journal().is_some() || storage.has_undrained_journal.get();
+        if result.is_ok() && !self.log.is_latched() && knows_journals {
+            // Invalidate the log's runs, because the next appends may not continue them.
             let end = self.log.accepted_end();
             self.log.state_mut().health.begin_truncation(end);
             result = Generations::new(self.log).begin_next_generation().await;

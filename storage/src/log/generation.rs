@@ -9,12 +9,14 @@
 //! the initial generation.
 
 use super::Log;
+use super::salvage::Salvage;
 use crate::disk::{DirEntry, Disk, DiskError};
 use crate::layout::{LOGS_DIR, START_FILE, log_dir, moving_dir};
 use crate::planted::{Planted, is_planted};
 use crate::start_file::StartFile;
 use crate::storage::Shared;
-use crate::{ChangeError, KeptContent, KeptFile, LayoutFeature};
+use crate::{ChangeError, KeptContent, KeptFile, LayoutFeature, ReplicaCount, Storage};
+use millrace_macros::boxed;
 use millrace_model::{LogId, Offset};
 
 /// The generation of a log that has not recorded one. It is lower than all others.
@@ -34,6 +36,25 @@ fn random_generation() -> u32 {
 pub(super) fn has_unreadable_start(kept: &[KeptFile]) -> bool {
     kept.iter()
         .any(|it| it.content == KeptContent::UnreadableStart)
+}
+
+impl<D: Disk> Storage<D> {
+    /// Returns the end of the journal's runs for the closed log `id`, if they depend on a log-start
+    /// file that is missing. Opening the log with [`ReplicaCount::Unknown`] gives them up.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the call can be repeated.
+    pub async fn unidentified_end(&self, id: LogId) -> Result<Option<Offset>, DiskError> {
+        let Some((generation, end)) = self.shared.journal().and_then(|it| it.latest_runs(id))
+        else {
+            return Ok(None);
+        };
+        let entries = self.shared.list_folder(id).await?.unwrap_or_default();
+        let kept = Vec::from_iter(entries.iter().filter_map(|it| KeptFile::parse(&it.name)));
+        let needs_file = generation > INITIAL_GENERATION || has_unreadable_start(&kept);
+        let has_file = entries.iter().any(|it| it.name == START_FILE);
+        Ok((needs_file && !has_file).then_some(end))
+    }
 }
 
 impl<D: Disk> Shared<D> {
@@ -167,26 +188,71 @@ impl<'a, D: Disk> Generations<'a, D> {
         self.begin_generation(self.next_generation()).await
     }
 
-    /// Takes the generation from the journal if the log-start file is missing or damaged. Without
-    /// truncations, the runs of the last generation cannot contradict the log.
+    /// Takes the generation from the journal if no log-start file records a later one. The runs may
+    /// be the only copy of their records, so they are given up only if they contradict the log or
+    /// another replica has them.
+    #[boxed]
     pub(super) async fn adopt_generation(
         &self,
         declared_start: Option<Offset>,
+        replica_count: ReplicaCount,
     ) -> Result<(), DiskError> {
-        let (storage, id) = (self.log.storage(), self.log.id());
-        let journal = storage.journal().filter(|_| self.log.generation() == 0);
-        let Some(generation) = journal.and_then(|it| it.last_generation(id)) else {
+        let (storage, id, recovered) = (self.log.storage(), self.log.id(), self.log.generation());
+        let journal = storage
+            .journal()
+            .filter(|_| recovered <= INITIAL_GENERATION);
+        let latest = journal.and_then(|it| it.latest_runs(id));
+        let Some((mut generation, end)) = latest.filter(|(generation, end)| {
+            *end > self.log.accepted_end() && [0, *generation].contains(&recovered)
+        }) else {
             return Ok(());
         };
-        tracing::warn!(log = %id, "{START_FILE} is missing or damaged; replaying the log's latest journal records");
+        // If the log may never have had the file, the runs can also be in another broker's journal.
+        let had_file = self.log.state().journal.has_lost_generation();
+        if recovered == 0 && replica_count == ReplicaCount::Unknown && !had_file {
+            tracing::warn!(log = %id, %end, "{START_FILE} is missing; ignoring the log's journal records, which another replica must supply");
+            return Ok(());
+        }
+        self.log.state_mut().journal.reload(generation);
+        if self.has_truncated_runs(end).await? {
+            tracing::warn!(log = %id, "{START_FILE} is missing or damaged; ignoring journal records that the log has since replaced");
+            generation = storage.successor_generation(id);
+        } else if generation == recovered {
+            return Ok(());
+        } else {
+            tracing::warn!(log = %id, "{START_FILE} is missing or damaged; replaying the log's latest journal records");
+        }
         let mut file = self.log.state().start_file();
         (file.generation, file.log_start) = (generation, declared_start.unwrap_or(file.log_start));
         storage
             .replace_start_file(self.log.dir(), id.checksum_seed(), &file)
             .await?;
-        let mut state = self.log.state_mut();
-        state.journal.reload(generation, false);
+        self.log.state_mut().journal.reload(generation);
         Ok(())
+    }
+
+    /// Returns whether the log's last record below `end` is from another leader's history than the
+    /// runs, which end there. A truncation has then ended their generation.
+    ///
+    /// Truncated runs pass this test if nothing has replaced them. They return the log to its state
+    /// before the truncation, which the replica then repeats.
+    async fn has_truncated_runs(&self, end: Offset) -> Result<bool, DiskError> {
+        let salvage = Salvage::new(self.log);
+        let last = match self.log.is_partly_recovered() {
+            true => salvage.last_record_in_files(end).await?,
+            false => (self.log.accepted_end().0.checked_sub(1).map(Offset))
+                .and_then(|it| Some((it, self.log.epoch_at(it)?))),
+        };
+        let Some((offset, epoch)) = last else {
+            return Ok(false);
+        };
+        let frames = salvage.journaled_frames(offset..end, 1).await?;
+        // An empty frame that stands for lost or deleted records has the preceding epoch.
+        let is_exact = offset >= self.log.log_start() && self.log.lost_range_at(offset).is_none();
+        Ok(frames.intact.front().is_some_and(|(frame, _)| {
+            frame.leader_epoch < epoch
+                || frame.leader_epoch > epoch && frame.base_offset <= offset && is_exact
+        }))
     }
 
     /// Durably starts a new generation of the log, which invalidates the journal's runs from

@@ -21,7 +21,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 impl<D: Disk> Log<D> {
-    /// See [`crate::Storage::open_log`].
+    /// See [`crate::Storage::open_replica`]. A drain has no `replica_count`, and adopts no generation
+    /// because another journal may have a later one.
     #[boxed]
     pub(crate) async fn open(
         storage: &Rc<Shared<D>>,
@@ -29,7 +30,7 @@ impl<D: Disk> Log<D> {
         settings: Rc<TopicSettings>,
         epoch: LeaderEpoch,
         now: Timestamp,
-        replica_count: ReplicaCount,
+        replica_count: Option<ReplicaCount>,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
@@ -54,7 +55,7 @@ impl<D: Disk> Log<D> {
             }
             _ => None,
         };
-        if replica_count == ReplicaCount::Single
+        if replica_count == Some(ReplicaCount::Single)
             && let Some(scope) = storage.journal().and_then(search_scope)
         {
             let elsewhere = Box::pin(storage.find_elsewhere(id, scope)).await?;
@@ -85,9 +86,9 @@ impl<D: Disk> Log<D> {
         let log = Self {
             shared: Rc::new(shared),
         };
-        if replica_count == ReplicaCount::Single {
+        if let Some(replica_count) = replica_count {
             Generations::new(&log)
-                .adopt_generation(declared_start)
+                .adopt_generation(declared_start, replica_count)
                 .await?;
         }
         JournalReplay::new(&log).replay_at_open().await?;

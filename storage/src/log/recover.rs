@@ -463,8 +463,7 @@ impl<D: Disk> Recovery<'_, D> {
             tier: self.start.tier,
             declared_start: self.has_lost_start.then_some(declared_start),
             generation: self.start.generation,
-            // When damage is being skipped, continue without knowing the generation.
-            has_lost_generation: self.has_lost_start && self.repair_plan.is_none(),
+            has_lost_generation: self.has_lost_start,
             pending_truncation: self.start.truncate_to.filter(|_| self.damage.is_some()),
             latch: self.damage,
             lost: self.lost,

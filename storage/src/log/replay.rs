@@ -33,17 +33,6 @@ impl<'a, D: Disk> JournalReplay<'a, D> {
         };
         let (id, generation) = (self.log.id(), self.log.generation());
         let _read_guard = journal.lock_for_read(id).await;
-        let has_lost_generation = self.log.state().journal.has_lost_generation();
-        if has_lost_generation && !self.log.is_latched() && journal.has_needed_runs(id) {
-            // Without the generation, it is unknown whether the runs continue the log. Leave them
-            // in the journal.
-            let end = self.log.accepted_end();
-            self.latch_missing_records(
-                end,
-                "log-start is damaged, so the log's journal records cannot be identified",
-            );
-            return Ok(());
-        }
         for located_run in journal.runs_of(id, generation) {
             let (run, end) = (located_run.run, self.log.accepted_end());
             if self.log.is_latched() {

@@ -154,7 +154,7 @@ impl<'a, D: Disk> Salvage<'a, D> {
             .log
             .storage()
             .journal()
-            .filter(|it| it.has_needed_runs(id))
+            .filter(|it| it.needed_generation(id).is_some())
         else {
             return Ok(found);
         };
@@ -297,33 +297,40 @@ impl<'a, D: Disk> Salvage<'a, D> {
         &self,
         end: Offset,
     ) -> Result<Option<(Offset, LeaderEpoch)>, DiskError> {
-        let last_below = |it: Offset| it.min(end).0.checked_sub(1).map(Offset);
         if !self.log.is_partly_recovered() {
-            let last = last_below(self.log.ack_end());
+            let last = self.log.ack_end().min(end).0.checked_sub(1).map(Offset);
             return Ok(last.map(|it| (it, self.log.epoch_at(it).unwrap_or_default())));
         }
-        let last_of = |it: FrameHeader| last_below(it.next_offset()).zip(Some(it.leader_epoch));
         let (mut runs, mut journaled) = (self.journal_runs(), None);
         runs.retain(|(offsets, _)| offsets.start < end);
         while journaled.is_none()
             && let Some((run, _)) = runs.pop()
         {
             let frames = self.journaled_frames(run.start..run.end.min(end), usize::MAX);
-            journaled = frames.await?.intact.back().and_then(|(it, _)| last_of(*it));
+            let last = frames.await?.intact.pop_back();
+            journaled = last.and_then(|(header, _)| last_record_of(&header, end));
         }
+        Ok(self.last_record_in_files(end).await?.max(journaled))
+    }
+
+    /// Returns the offset and epoch of the last intact record below `end` in the segment files.
+    pub(super) async fn last_record_in_files(
+        &self,
+        end: Offset,
+    ) -> Result<Option<(Offset, LeaderEpoch)>, DiskError> {
         let files = self.segment_files().await?;
         for base in files.into_iter().rev().filter(|it| *it < end) {
             let (mut frames, mut last) = (self.intact_frames(base).await?, None);
             while let Some(header) = frames.next().await?.map(|it| *it.header())
                 && header.base_offset < end
             {
-                last = last_of(header);
+                last = last_record_of(&header, end);
             }
             if last.is_some() {
-                return Ok(last.max(journaled));
+                return Ok(last);
             }
         }
-        Ok(journaled)
+        Ok(None)
     }
 
     #[boxed]
@@ -353,6 +360,12 @@ impl<'a, D: Disk> Salvage<'a, D> {
         }
         Ok(())
     }
+}
+
+/// Returns the offset and epoch of a frame's last record below `end`.
+fn last_record_of(header: &FrameHeader, end: Offset) -> Option<(Offset, LeaderEpoch)> {
+    let offset = header.next_offset().min(end).0.checked_sub(1)?;
+    Some((Offset(offset), header.leader_epoch))
 }
 
 pub(super) fn frames_or(frames: Vec<u8>, gap: Gap) -> CopyResult {

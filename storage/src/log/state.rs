@@ -195,8 +195,10 @@ impl<D: Disk> State<D> {
         self.log_start = recovered.log_start;
         self.deleted = recovered.deleted;
         self.recover_tier(recovered.tier, recovered.declared_start);
-        self.journal
-            .reload(recovered.generation, recovered.has_lost_generation);
+        // The log-start file may have been lost since the log was opened.
+        if recovered.generation != 0 {
+            self.journal.reload(recovered.generation);
+        }
         self.damage = KnownDamage::new(recovered.pending_truncation);
         self.lost.reload(recovered.lost);
         self.space = recovered.space;

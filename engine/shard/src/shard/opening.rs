@@ -327,6 +327,10 @@ async fn recover(
     let settings = log_settings(settings, id);
     let open_log = async || {
         let (storage, settings) = (directory.storage(), Rc::clone(&settings));
+        let copies = match copies {
+            ReplicaCount::Single => copies,
+            _ => Box::pin(misplaced::replica_count(shard, &directory, id)).await?,
+        };
         let opened = storage.open_replica(id, settings, epoch, clock::timestamp(), copies);
         let (log, report) = opened.await?;
         if is_only_replica() {

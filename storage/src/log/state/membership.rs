@@ -22,8 +22,8 @@ impl JournalMembership {
     }
 
     /// Adopts the generation that recovery has found.
-    pub(crate) const fn reload(&mut self, generation: u32, has_lost_generation: bool) {
-        (self.generation, self.has_lost_generation) = (generation, has_lost_generation);
+    pub(crate) const fn reload(&mut self, generation: u32) {
+        (self.generation, self.has_lost_generation) = (generation, false);
     }
 
     /// Makes the log's further runs belong to `generation`.

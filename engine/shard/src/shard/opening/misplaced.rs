@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_replication::Rejection;
-use millrace_storage::{MisplacedFile, OpenError};
+use millrace_storage::{MisplacedFile, OpenError, ReplicaCount};
 
 use crate::partition::{Directory, PartitionLog, partition_name};
 use crate::shard::Shard;
@@ -46,16 +46,42 @@ pub(super) async fn set_aside_start(
     Ok(true)
 }
 
+/// Returns whether a replicated log may give up the journal's records if it lacks its `log-start` file.
+pub(super) async fn replica_count(
+    shard: &Rc<Shard>,
+    directory: &Directory,
+    id: LogId,
+) -> Result<ReplicaCount, OpenError> {
+    let Some(end) = directory.storage().unidentified_end(id).await? else {
+        return Ok(ReplicaCount::Unknown);
+    };
+    let has_records = |is_complete, log_end| is_complete && log_end >= end;
+    Ok(match has_intact_replica(shard, id, has_records).await {
+        true => ReplicaCount::Unknown,
+        false => ReplicaCount::LastComplete,
+    })
+}
+
 /// Returns whether another replica has opened an intact log that should have the committed records.
 /// If the same mistake was made on all brokers, none has.
 async fn has_source(shard: &Rc<Shard>, id: LogId, committed_end: Offset) -> bool {
+    let has_records = |is_complete, log_end| is_complete || log_end >= committed_end;
+    has_intact_replica(shard, id, has_records).await
+}
+
+/// `has_records` receives whether a replica is in sync or eligible, and its log end offset.
+async fn has_intact_replica(
+    shard: &Rc<Shard>,
+    id: LogId,
+    has_records: impl Fn(bool, Offset) -> bool,
+) -> bool {
     let Some(replicas) = shard.replicas().other_replicas.get() else {
         return false;
     };
     for replica in replicas.of(id).into_iter().filter(|it| it.is_online) {
         if let Some(log) = replicas.describe(replica.broker, id).await
             && !log.is_faulty
-            && (replica.is_complete || log.end >= committed_end)
+            && has_records(replica.is_complete, log.end)
         {
             return true;
         }

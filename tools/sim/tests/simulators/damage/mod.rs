@@ -2,6 +2,7 @@
 
 mod damaged_leader;
 mod differences;
+mod lost_generation;
 mod matrix;
 mod misplaced;
 mod restarts;
