@@ -319,7 +319,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Like [`Self::open_log`]. A replica that may have the only copy of its records also replays the
-    /// journal if its log-start file [is missing](Self::unidentified_end).
+    /// journal if its log-start file [is missing or older](Self::unidentified_end).
     ///
     /// # Errors
     /// Same as [`Self::open_log`].
@@ -431,6 +431,10 @@ impl<D: Disk> Storage<D> {
 
     /// Returns the size in the store that a closed log has recorded, if that can be read.
     pub async fn closed_remote_bytes(&self, id: LogId) -> Option<u64> {
+        Some(self.closed_start_file(id).await?.tier?.head.bytes)
+    }
+
+    pub(crate) async fn closed_start_file(&self, id: LogId) -> Option<StartFile> {
         let path = log_dir(&self.shared.root, id).join(START_FILE);
         let file = self.shared.disk.open(&path, OpenMode::Read).await.ok()?;
         let len = file.len().await.ok()?.min(MAX_START_FILE_LEN) as usize;
@@ -438,8 +442,7 @@ impl<D: Disk> Storage<D> {
             .read_at(0, len.next_multiple_of(BLOCK_LEN))
             .await
             .ok()?;
-        let start = StartFile::decode(page.as_ref(), id.checksum_seed()).ok()?;
-        Some(start.tier?.head.bytes)
+        StartFile::decode(page.as_ref(), id.checksum_seed()).ok()
     }
 
     /// Returns statistics for metrics.

@@ -9,7 +9,7 @@ use crate::support::{ID, Machine, expected, now, records_in, small};
 
 use millrace_model::{LeaderEpoch, Offset};
 use millrace_storage::disk::memory::MemoryDisk;
-use millrace_storage::disk::{BLOCK_LEN, Disk as _};
+use millrace_storage::disk::{BLOCK_LEN, Disk as _, Durability, File as _, OpenMode};
 use millrace_storage::{CopyRequest, Log, ReplicaCount};
 use std::path::PathBuf;
 
@@ -189,7 +189,7 @@ fn the_storage_reports_the_runs_that_only_a_last_replica_recovers() {
         let end = machine.run(async move { storage.unidentified_end(ID).await });
         let ends = (end.unwrap(), machine.open().0.accepted_end());
         assert!(
-            matches!(ends, (Some(Offset(50)), Offset(30)) | (None, Offset(50))),
+            matches!(ends, (Some(Offset(50)), _) | (None, Offset(50))),
             "{loss:?} {is_recorded}: {ends:?}"
         );
     }
@@ -218,6 +218,37 @@ fn a_corrupt_log_does_not_serve_truncated_records() {
         };
         let copy = machine.run(async move { log.read_copy(&request).await });
         assert!(copy.is_err(), "{loss:?} {is_recorded}");
+    }
+}
+
+#[test]
+fn an_older_file_neither_hides_later_records_nor_brings_truncated_ones_back() {
+    for is_recorded in [false, true] {
+        let (machine, log) = with_runs(is_recorded);
+        let older = machine.disk.content(&path("log-start")).unwrap();
+        let handle = log.clone();
+        machine
+            .run(async move { handle.truncate(Offset(30)).await })
+            .unwrap();
+        log.begin_epoch(LeaderEpoch(2)).unwrap();
+        journal(&machine, &log);
+        let machine = after_crash(&machine, 2);
+        open_journal(&machine);
+        let (disk, storage) = (machine.disk.clone(), machine.storage.clone());
+        let end = machine.run(async move {
+            assert_eq!(storage.unidentified_end(ID).await.unwrap(), None);
+            let mode = OpenMode::Write(Durability::EachWrite);
+            let file = disk.open(&path("log-start"), mode).await.unwrap();
+            file.write_at(&disk.copy(&older), 0).await.unwrap();
+            storage.unidentified_end(ID).await.unwrap()
+        });
+        assert_eq!(end, Some(Offset(40)));
+        let machine = after_crash(&machine, 3);
+        assert_eq!(drain(&machine).damaged, [ID]);
+        let log = open_last(&machine);
+        log.begin_epoch(LeaderEpoch(2)).unwrap();
+        assert_eq!(log.epoch_at(Offset(30)), Some(LeaderEpoch(2)));
+        check(&machine, &log, 40, &format!("{is_recorded}"));
     }
 }
 

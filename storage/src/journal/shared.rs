@@ -6,6 +6,7 @@ use super::{JournalPlan, JournalReport};
 use crate::disk::{Disk, DiskError};
 use crate::layout::START_FILE;
 use crate::log::Log;
+use crate::log::generation::follows;
 use crate::log::misplaced::SearchScope;
 use crate::storage::{Shared, Storage};
 use crate::{ChangeError, Latch, OpenError};
@@ -296,8 +297,10 @@ async fn drain_log<D: Disk>(
         Err(OpenError::Misplaced(_)) => return Ok(DrainOutcome::Damaged),
         Err(OpenError::Disk(error)) => return Err(error.into()),
     };
-    if log.generation() == 0 && last_run.is_some_and(|it| log.accepted_end() < it.next) {
-        // Without its log-start file, it is unknown whether the runs continue the log.
+    if last_run
+        .is_some_and(|it| follows(it.generation, log.generation()) && log.written_end() < it.next)
+    {
+        // Without its current log-start file, it is unknown whether the runs continue the log.
         return Ok(DrainOutcome::Damaged);
     }
     let result = log.confirm_last_write().await;

@@ -31,6 +31,13 @@ fn random_generation() -> u32 {
     fastrand::u32(INITIAL_GENERATION + 1..1 << 31)
 }
 
+/// Whether `generation` can have begun after `earlier`. Earlier releases gave a deleted predecessor
+/// an unrelated generation, which can also be higher.
+pub(crate) fn follows(generation: u32, earlier: u32) -> bool {
+    generation > earlier
+        && (earlier <= INITIAL_GENERATION || generation - earlier <= MAX_SUCCESSOR_STEP)
+}
+
 /// Whether a log-start file was set aside. It may have recorded a later generation, so the log no
 /// longer has the initial one.
 pub(super) fn has_unreadable_start(kept: &[KeptFile]) -> bool {
@@ -40,7 +47,7 @@ pub(super) fn has_unreadable_start(kept: &[KeptFile]) -> bool {
 
 impl<D: Disk> Storage<D> {
     /// Returns the end of the journal's runs for the closed log `id`, if they depend on a log-start
-    /// file that is missing. Opening the log with [`ReplicaCount::Unknown`] gives them up.
+    /// file that is lost or older. Opening the log with [`ReplicaCount::Unknown`] can give them up.
     ///
     /// # Errors
     /// [`DiskError`]; the call can be repeated.
@@ -49,11 +56,17 @@ impl<D: Disk> Storage<D> {
         else {
             return Ok(None);
         };
+        if generation > INITIAL_GENERATION {
+            let recorded = self
+                .closed_start_file(id)
+                .await
+                .map_or(0, |it| it.generation);
+            return Ok(follows(generation, recorded).then_some(end));
+        }
         let entries = self.shared.list_folder(id).await?.unwrap_or_default();
         let kept = Vec::from_iter(entries.iter().filter_map(|it| KeptFile::parse(&it.name)));
-        let needs_file = generation > INITIAL_GENERATION || has_unreadable_start(&kept);
         let has_file = entries.iter().any(|it| it.name == START_FILE);
-        Ok((needs_file && !has_file).then_some(end))
+        Ok((has_unreadable_start(&kept) && !has_file).then_some(end))
     }
 }
 
@@ -198,19 +211,17 @@ impl<'a, D: Disk> Generations<'a, D> {
         replica_count: ReplicaCount,
     ) -> Result<(), DiskError> {
         let (storage, id, recovered) = (self.log.storage(), self.log.id(), self.log.generation());
-        let journal = storage
-            .journal()
-            .filter(|_| recovered <= INITIAL_GENERATION);
-        let latest = journal.and_then(|it| it.latest_runs(id));
-        let Some((mut generation, end)) = latest.filter(|(generation, end)| {
-            *end > self.log.accepted_end() && [0, *generation].contains(&recovered)
+        let latest = storage.journal().and_then(|it| it.latest_runs(id));
+        let Some((mut generation, end)) = latest.filter(|&(generation, end)| {
+            let is_initial = generation == INITIAL_GENERATION && recovered == generation;
+            end > self.log.accepted_end() && (is_initial || follows(generation, recovered))
         }) else {
             return Ok(());
         };
-        // If the log may never have had the file, the runs can also be in another broker's journal.
-        let had_file = self.log.state().journal.has_lost_generation();
-        if recovered == 0 && replica_count == ReplicaCount::Unknown && !had_file {
-            tracing::warn!(log = %id, %end, "{START_FILE} is missing; ignoring the log's journal records, which another replica must supply");
+        // Unless the file is known to be lost, the runs can also be in another broker's journal.
+        let is_lost = self.log.state().journal.has_lost_generation();
+        if generation != recovered && replica_count == ReplicaCount::Unknown && !is_lost {
+            tracing::warn!(log = %id, %end, "{START_FILE} is missing or older than the journal; ignoring the log's journal records, which another replica must supply");
             return Ok(());
         }
         self.log.state_mut().journal.reload(generation);
@@ -220,7 +231,7 @@ impl<'a, D: Disk> Generations<'a, D> {
         } else if generation == recovered {
             return Ok(());
         } else {
-            tracing::warn!(log = %id, "{START_FILE} is missing or damaged; replaying the log's latest journal records");
+            tracing::warn!(log = %id, "{START_FILE} is missing, damaged or older than the journal; replaying the log's latest journal records");
         }
         let mut file = self.log.state().start_file();
         (file.generation, file.log_start) = (generation, declared_start.unwrap_or(file.log_start));

@@ -46,7 +46,7 @@ pub(super) async fn set_aside_start(
     Ok(true)
 }
 
-/// Returns whether a replicated log may give up the journal's records if it lacks its `log-start` file.
+/// Returns whether a replicated log may give up the journal's records that its `log-start` file does not identify.
 pub(super) async fn replica_count(
     shard: &Rc<Shard>,
     directory: &Directory,
