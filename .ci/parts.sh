@@ -25,6 +25,9 @@ part_source() {
     step 'minimum Rust' minimum_rust
 }
 
+# A check compiles only macros and build scripts, with their C libraries. Optimizing them costs more than it saves.
+unoptimized=(--config 'profile.dev.package."*".opt-level=0' --config 'profile.dev.package."*".codegen-units=16')
+
 features() { cargo tree --locked "$@" -e normal,build --prefix none --format '{p} features={f}' | sed 's/ (\*)$//' | sort -u; }
 
 # The README's builds must share their crates, compile without the features of the tests, and not contain the simulated runtime.
@@ -39,16 +42,16 @@ shipped_features() {
         echo "cargo build --workspace must not enable the feature 'simulated'" >&2
         return 1
     fi
-    cargo check --locked --workspace
+    cargo check "${unoptimized[@]}" --locked --workspace
 }
 
 # Selecting an example enables the features of the dev-dependencies, so clippy's results are reused.
-docs() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --example produce --no-deps --lib; }
+docs() { RUSTDOCFLAGS='-D warnings' cargo doc "${unoptimized[@]}" --locked --workspace --example produce --no-deps --lib; }
 
 # These steps have their own target directory, because tests that call Cargo would wait for its lock.
 part_compiler() (
     export CARGO_TARGET_DIR=$PWD/target/checks
-    step 'clippy' cargo clippy --locked --workspace --all-targets -- -D warnings
+    step 'clippy' cargo clippy "${unoptimized[@]}" --locked --workspace --all-targets -- -D warnings
     step 'the features of shipped builds' shipped_features
     release || return 0
     step 'docs' docs
@@ -65,9 +68,13 @@ install_tools() {
         tools/interop/run --install --only $clients"
 }
 
+workspace_tests() { step 'tests' env MILLRACE_REPLICA_HISTORIES=2000 cargo test --locked --workspace --no-fail-fast; }
+
+long_simulations() { step 'long simulations' cargo test --locked --workspace --test simulators -- --ignored --skip planted_broker_faults::; }
+
 part_tests() {
-    step 'tests' env MILLRACE_REPLICA_HISTORIES=2000 cargo test --locked --workspace --no-fail-fast
-    step 'long simulations' cargo test --locked --workspace --test simulators -- --ignored --skip planted_broker_faults::
+    workspace_tests
+    long_simulations
 }
 
 simulator_symbols() { nm "$1" | awk '/16millrace_runtime9simulated/ {count++} END {print count + 0}'; }
@@ -185,6 +192,13 @@ part_console() { step 'the console, in a browser' tools/console/run --broker-bin
 
 part_deployments() { step 'compose files, Testcontainers and the chart' tools/deployments/run --binaries "$programs"; }
 
+external_build=(CARGO_TARGET_DIR="$PWD/target" CARGO_PROFILE_RELEASE_OPT_LEVEL=0)
+
+# Compiles the client program of the external checks ahead of them. They run it again and report its result.
+compile_external_program() {
+    env "${external_build[@]}" ../shared/promise/client-program/run "$PWD" "$programs" &>/dev/null || true
+}
+
 # Checks further data, scripts and programs of earlier releases, if they are available next to the checkout.
 external_promises() {
     local check=../shared/promise/check
@@ -194,7 +208,7 @@ external_promises() {
     unset MILLRACE_SKIPS MILLRACE_CI_STEPS MILLRACE_CI_JOBS
     # The stored segments are older than the default `segment.ms`. Every release would roll and
     # compact them while they are being compared.
-    MILLRACE_LOG_ROLL_HOURS=876000 CARGO_TARGET_DIR=$PWD/target CARGO_PROFILE_RELEASE_OPT_LEVEL=0 "$check" "$programs"
+    env MILLRACE_LOG_ROLL_HOURS=876000 "${external_build[@]}" "$check" "$programs"
     echo "stored data opens, scripts and programs run"
 }
 

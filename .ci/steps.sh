@@ -30,7 +30,7 @@ step() {
     local name=$1 started_at=$SECONDS result=passed output
     shift
     if [[ ! $name =~ ${MILLRACE_CI_STEPS:-.} ]]; then return; fi
-    printf '\n=== %s\n' "$name"
+    printf '\n=== %s (at %d s)\n' "$name" "$started_at"
     output=$(mktemp -p "$results")
     # In a condition, the shell would ignore the failures inside a function.
     set +e
